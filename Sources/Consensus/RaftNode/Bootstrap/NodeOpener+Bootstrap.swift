@@ -26,27 +26,43 @@ extension NodeOpener {
   package static func bootstrapState(
     of directory: any StorageDirectory, using random: inout some RandomNumberGenerator
   ) throws(LogError) -> BootstrapState {
-    do {
-      let evidence = try DirectoryEvidence.collect(directory)
-      if let file = try BootstrapFile.read(in: directory) {
-        guard evidence.hasSnapshot, let state = evidence.manifest?.state else {
-          // The previous process may have crashed before the file was durable. Write the file
-          // again, durably, before this node announces its contents to peers.
-          try file.write(in: directory)
-          return .bootstrapping(file)
-        }
+    let stored = try readBootstrapState(of: directory)
+    do throws(StorageError) {
+      guard let group = stored.group else {
+        // Write an existing file again before this node announces its contents to peers. The
+        // previous process may have crashed before the file was durable.
+        let file = stored.file ?? BootstrapFile(incarnation: UID(using: &random))
+        try file.write(in: directory)
+        return .bootstrapping(file)
+      }
+      if stored.file != nil {
         // The bootstrap was interrupted after writing the initial snapshot. Make the snapshot's
         // directory entry durable before removing the bootstrap file.
         try directory.sync(nil)
         try BootstrapFile.remove(in: directory)
-        return .member(of: state.group)
+      }
+      return .member(of: group)
+    } catch {
+      throw LogError(error)
+    }
+  }
+
+  /// Returns the group ID if the directory belongs to a member, and the bootstrap file if there is
+  /// one. This method does not modify the directory.
+  static func readBootstrapState(
+    of directory: any StorageDirectory
+  ) throws(LogError) -> (group: UID?, file: BootstrapFile?) {
+    do {
+      let evidence = try DirectoryEvidence.collect(directory)
+      if let file = try BootstrapFile.read(in: directory) {
+        return (evidence.hasSnapshot ? evidence.manifest?.state.group : nil, file)
       }
       if let group = evidence.manifest?.state.group {
         guard evidence.isClusterMember else { throw standaloneLogError(directory) }
-        return .member(of: group)
+        return (group, nil)
       }
       let diagnosis = Diagnosis(evidence)
-      if evidence.isClusterMember { return .member(of: try NodeRecovery.group(of: diagnosis)) }
+      if evidence.isClusterMember { return (try NodeRecovery.group(of: diagnosis), nil) }
       guard diagnosis.isUninitialized else {
         throw RecoveryError(blockedBy: diagnosis.blockingFindings, path: directory.path)
       }
@@ -56,9 +72,7 @@ extension NodeOpener {
           "\(directory.path) contains no log but is not empty (found \(unrecognized.name)); "
             + "choose another directory or move the files out")
       }
-      let file = BootstrapFile(incarnation: UID(using: &random))
-      try file.write(in: directory)
-      return .bootstrapping(file)
+      return (nil, nil)
     } catch let error as LogError {
       throw error
     } catch let error as RecoveryError {

@@ -1,7 +1,7 @@
 import LogBuffers
 package import LogFormat
 package import LogIO
-import LogRecovery
+package import LogRecovery
 public import LogStorage
 public import Raft
 
@@ -145,9 +145,7 @@ package enum NodeOpener {
     var recovery: NodeRecovery?
     let plan = try LogOpener.recover(directory, seed: seed, reporter: reporter) {
       (seed) throws(LogError) in
-      let result = try planRecovery(directory, group: group, options.engine, seed: seed)
-      recovery = result.recovery
-      return result.plan
+      try planRecovery(directory, group: group, options.engine, seed: seed, recovery: &recovery)
     }
     try recovery?.snapshots.quarantineCorruptSnapshots(in: directory)
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
@@ -173,21 +171,37 @@ package enum NodeOpener {
       unknownConfigurations: recovery?.unknownConfigurations ?? RangeSet())
   }
 
-  /// Plans the recovery of a member's directory. If the directory has no log, the plan creates one
-  /// and `recovery` is `nil`.
+  /// Returns the plan that a node would execute when it starts with the default options, or throws
+  /// the error with which it would refuse the directory. This method only reads, and needs no lock.
+  ///
+  /// `recovery` receives the state of a member's log, even if the member then refuses to start.
+  package static func dryRun(
+    _ directory: any StorageDirectory, recovery: inout NodeRecovery?
+  ) throws(LogError) -> RecoveryPlan {
+    let stored = try readBootstrapState(of: directory)
+    guard let group = stored.group else {
+      let agreed = stored.file?.initialConfiguration.map { UID(initialConfiguration: $0) }
+      return try LogOpener.dryRun(directory, group: agreed, isMember: true)
+    }
+    return try planRecovery(
+      directory, group: group, NodeOptions().engine, seed: LogOpener.dryRunSeed, recovery: &recovery
+    )
+  }
+
+  /// Plans the recovery of a member's directory and sets `result`. If the directory has no log, the
+  /// plan creates one and `result` is not set.
   private static func planRecovery(
-    _ directory: any StorageDirectory, group: UID, _ engine: EngineOptions, seed: UInt64
-  ) throws(LogError) -> (plan: RecoveryPlan, recovery: NodeRecovery?) {
+    _ directory: any StorageDirectory, group: UID, _ engine: EngineOptions, seed: UInt64,
+    recovery result: inout NodeRecovery?
+  ) throws(LogError) -> RecoveryPlan {
     var options = LogOpener.makeRecoveryOptions(engine, group: group)
     options.isMember = true
     var random = SplitMix64(seed: seed)
     do {
       let diagnosis = Diagnosis(try DirectoryEvidence.collect(directory))
       guard !diagnosis.isUninitialized || diagnosis.evidence.hasSnapshot else {
-        return (
-          try RecoveryPlan.make(for: diagnosis, in: directory, options: options, using: &random),
-          nil
-        )
+        return try RecoveryPlan.make(
+          for: diagnosis, in: directory, options: options, using: &random)
       }
       let found = try NodeRecovery.group(of: diagnosis)
       guard found == group else {
@@ -196,11 +210,11 @@ package enum NodeOpener {
           "\(directory.path) belongs to another cluster (group ID \(found), expected \(group))")
       }
       let recovery = try NodeRecovery(diagnosis, in: directory)
+      result = recovery
       if let refusal = recovery.refusal { throw refusal }
-      let plan = try RecoveryPlan.make(
+      return try RecoveryPlan.make(
         for: recovery.log, findings: recovery.findings, in: directory, options: options,
         using: &random)
-      return (plan, recovery)
     } catch {
       throw LogError(wrapping: error)
     }

@@ -80,7 +80,7 @@ public struct StableScan: Sendable {
   }
 
   /// Returns whether a manifest or vote file has changed since `evidence` was collected.
-  private static func hasChanged(
+  package static func hasChanged(
     _ evidence: DirectoryEvidence, _ directory: any StorageDirectory
   ) throws(StorageError) -> Bool {
     for (name, copy) in zip(ManifestHeader.names, evidence.manifests) {

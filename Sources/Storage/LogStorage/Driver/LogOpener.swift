@@ -74,6 +74,19 @@ package enum LogOpener {
     }
   }
 
+  /// Returns the plan that `open` would execute with the default options, or throws the error with
+  /// which it would refuse the directory. This method only reads, and needs no lock.
+  package static func dryRun(
+    _ directory: any StorageDirectory, group: UID? = nil, isMember: Bool = false
+  ) throws(LogError) -> RecoveryPlan {
+    var options = makeRecoveryOptions(EngineOptions(), group: group)
+    options.isMember = isMember
+    return try plan(directory, options, seed: dryRunSeed)
+  }
+
+  /// The seed for the UIDs in a plan that is never executed.
+  package static let dryRunSeed: UInt64 = 0x6472_7920_7275_6E00
+
   /// Reports and executes the plan that `makePlan` returns for a seed. If the disk is full, this
   /// method deletes the reserve and calls `makePlan` once more.
   package static func recover(
