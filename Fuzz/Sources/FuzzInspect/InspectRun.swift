@@ -95,7 +95,7 @@ struct InspectRun {
 
   /// Runs `verify` and checks that its last line is a verdict that matches the exit status.
   ///
-  /// The status must be that of the most severe finding, unless an I/O error occurred.
+  /// The status must be that of the most severe finding or refusal, unless an I/O error occurred.
   private func verify(
     _ path: String, in overrides: [String: any StorageDirectory]? = nil
   ) -> InspectResult {
@@ -106,7 +106,9 @@ struct InspectRun {
     expect(
       result.lines.last?.integer("status") == UInt64(result.status),
       "verdict does not match the exit status")
-    let reported = result.lines("finding").compactMap { $0.string("severity") }
+    let reported = (result.lines("finding") + result.lines("refusal")).compactMap {
+      $0.string("severity")
+    }
     if let worst = reported.compactMap(Self.severities.firstIndex(of:)).max() {
       expect(
         result.status == worst || result.status == 5,

@@ -1,5 +1,6 @@
 import LogIO
 import LogRecovery
+import LogStorage
 import RaftLogToolSupport
 
 extension ExitStatus {
@@ -23,6 +24,16 @@ extension ExitStatus {
     case .lost: self = .lost
     case .unsupported, .foreign: self = .refused
     case .noLog, .notALogDirectory, .compacted: self = .noLog
+    case .storage: self = .ioError
+    default: self = .corrupt
+    }
+  }
+
+  /// Maps the error with which a directory fails to open to its exit status.
+  init(refusal: LogError) {
+    switch refusal.code {
+    case .lost: self = .lost
+    case .unsupported, .foreign, .notALogDirectory: self = .refused
     case .storage: self = .ioError
     default: self = .corrupt
     }

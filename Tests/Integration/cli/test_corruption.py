@@ -16,7 +16,28 @@ from harness.sample import FIRST_FRAME, numbers, select
 
 def test_intact_log_has_no_findings(intact):
     assert quiet(intact.verify()).lines[-1] == "verdict: clean"
-    assert "all data verified" in quiet(walinspect("explain", intact)).lines[-1]
+    explained = quiet(walinspect("explain", intact))
+    assert explained.lines == ["no findings; all data verified", "next step: none"]
+
+
+def test_explain_reports_that_a_missing_log_does_not_open(log):
+    [summary] = walinspect("explain", "--json", log, status=Exit.NOT_FOUND).records
+    assert summary["opens"] is False
+
+
+def test_watermark_exposes_a_zeroed_tail(log):
+    writer = log.writer()
+    writer.send("one", "two", "three")
+    wait_until(lambda: "through entry 3" in walinspect("stat", log).stdout, "the sync is recorded")
+    writer.kill()
+    [segment] = log.segments()
+    offset = select(walinspect("dump", "--json", log), kind="batch", firstIndex=2)[0]["offset"]
+    overwrite(segment, offset, bytes(segment.stat().st_size - offset))
+    assert has_line(log.verify(status=Exit.CORRUPT).stdout, r"\[F\].*zeros.*through entry 3")
+    explained = quiet(walinspect("explain", log))
+    assert "the watermark file records a sync through entry 3" in explained.stdout
+    assert explained.lines[-1].split() == ["walinspect", "repair", str(log)]
+    assert select(walinspect("explain", "--json", log), opens=False)
 
 
 def test_corruption_in_unsynced_entries_is_an_ambiguous_tail(log):

@@ -102,12 +102,10 @@ def test_verify_names_corrupt_snapshot_and_its_fallback(cluster):
     offset = newest.read_bytes().index(b"key:0")
 
     flip_bits(newest, offset)
-    records = node.log.verify("--json", status=Exit.RECOVERABLE).records
-    (finding,) = [record for record in records if record["type"] == "snapshot"]
-    assert finding["file"] == newest.name
-    assert "snapshot-0-0" in finding["action"]
-    text = node.log.verify(status=Exit.RECOVERABLE).stdout
-    assert re.search(f"{newest.name}.*{fallback.name}", text)
+    finding, _ = node.log.verify("--json", status=Exit.CORRUPT).records
+    assert (finding["row"], finding["file"], finding["preventsOpen"]) == ("AB", newest.name, False)
+    assert fallback.name in finding["action"]
+    assert node.log.verify(status=Exit.CORRUPT).stdout.count(newest.name) == 1
 
     flip_bits(newest, offset)
     node.log.verify()

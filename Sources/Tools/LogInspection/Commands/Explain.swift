@@ -6,45 +6,38 @@ import RaftLogToolSupport
 /// `Docs/Internals/Recovery.md`.
 struct Explain: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Shows the location, evidence, affected entries and recovery action of each finding."
+    abstract: "Shows the evidence and recovery action of each finding, and the next step."
   )
 
   @OptionGroup var options: CommonOptions
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let inspection = try Inspection(options.path, depth: .full, label: "reading")
-    let snapshots = inspection.snapshots(isDeep: true)
+    let assessment: Assessment
+    do {
+      assessment = try Assessment(options.path, depth: .full)
+    } catch {
+      if options.json { try output.line(summary(nil)) }
+      throw error
+    }
     if options.json {
-      for finding in inspection.findings {
-        try output.line(FindingReport(finding, in: inspection).json(format: Self.format))
-      }
-      for json in snapshots.compactMap({ $0.json(format: Self.format) }) { try output.line(json) }
-      for note in inspection.notes { try output.line(note.json(format: Self.format)) }
-      try output.line(summary(inspection, snapshots))
+      try assessment.printRecords(format: Self.format, to: &output)
+      try output.line(summary(assessment))
       return .clean
     }
-    for finding in inspection.findings {
-      for line in FindingReport(finding, in: inspection).lines(on: .output) {
+    for finding in assessment.findings {
+      for line in FindingReport(finding, in: assessment).lines(on: .output) {
         try output.line(line)
       }
       try output.line()
     }
-    let snapshotFaults = snapshots.compactMap(\.line)
-    let notes = inspection.notes
-    for note in snapshotFaults + notes.map(\.line) {
-      for line in Self.wrapped(note) { try output.line(line) }
-    }
-    let live = inspection.isLive ? " (a writer has the log open)" : ""
-    let count = inspection.findings.count + snapshotFaults.count
-    let conclusion =
-      if count > 0 {
-        TextFormat.count(count, "finding", "findings") + live + Self.advice(inspection)
-      } else if notes.isEmpty {
-        "no findings; all data verified\(live)"
-      } else {
-        "no findings\(live)"
-      }
-    for line in Self.wrapped(conclusion) { try output.line(line) }
+    let (remarks, step) = (assessment.remarks, assessment.nextStep)
+    let ending = [
+      Self.conclusion(assessment, hasRemarks: !remarks.isEmpty),
+      "next step: \(step.advice)" + (step.command == nil ? "" : ":"),
+    ]
+    for line in (remarks + ending).flatMap(Self.wrapped) { try output.line(line) }
+    // The command is not wrapped, so that it can be copied.
+    if let command = step.command { try output.line("    " + TextFormat.escaped(command)) }
     return .clean
   }
 
@@ -54,31 +47,30 @@ struct Explain: InspectCommand {
     return lines.enumerated().map { ($0 == 0 ? "" : "  ") + $1 }
   }
 
-  /// Returns advice to append to the last line of the report, or an empty string if recovery can
-  /// resolve all findings.
-  private static func advice(_ inspection: Inspection) -> String {
-    let blocking = inspection.findings.filter(\.verdict.preventsOpen)
-    if blocking.isEmpty { return "" }
-    if inspection.isDetached {
-      return "; run `walinspect salvage \(inspection.path) --to FILE` to save the readable entries"
+  private static func conclusion(_ assessment: Assessment, hasRemarks: Bool) -> String {
+    let (inspection, count) = (assessment.inspection, assessment.findings.count)
+    var parts: [String] = []
+    if count > 0 { parts.append(TextFormat.count(count, "finding", "findings")) }
+    if count == 0, assessment.status == .clean {
+      parts.append(hasRemarks ? "no findings" : "no findings; all data verified")
+    } else if !inspection.isDetached, !(inspection.isLive && inspection.isNode) {
+      parts.append(assessment.outcome)
     }
-    // Repair cannot resolve I/O errors or files from a newer version or another cluster.
-    let isRepairable = blocking.contains { $0.verdict.severity < .refused }
-    return
-      (inspection.refusesToOpen ? "; the log cannot be opened" : "; the log can still be opened")
-      + (isRepairable ? "; run `walinspect repair \(inspection.path)` to see a repair plan" : "")
+    return parts.joined(separator: "; ") + (inspection.isLive ? " (a writer has the log open)" : "")
   }
 
   private static let format = "walinspect.explain/1"
 
-  private func summary(_ inspection: Inspection, _ snapshots: [SnapshotCheck]) -> JSONWriter {
-    let unusable = snapshots.filter { $0.fault != nil }
+  /// Returns the last JSON object. `assessment` is `nil` if the path could not be inspected.
+  private func summary(_ assessment: Assessment?) -> JSONWriter {
     var json = JSONWriter(format: Self.format)
     json.field("type", "summary")
     json.field("path", options.path)
-    json.field("findings", inspection.findings.count + unusable.count)
-    json.field("isLive", inspection.isLive)
-    json.field("opens", !inspection.refusesToOpen && unusable.allSatisfy { $0.fallback != nil })
+    json.field("findings", assessment?.findings.count ?? 0)
+    json.field("isLive", assessment?.inspection.isLive ?? false)
+    json.field("opens", assessment?.opens ?? false)
+    json.field("nextStep", assessment?.nextStep.advice)
+    json.field("command", assessment?.nextStep.command)
     return json
   }
 }

@@ -1,3 +1,4 @@
+import LogFormat
 import LogIO
 import LogRecovery
 import RaftLogToolSupport
@@ -6,17 +7,22 @@ import RaftLogToolSupport
 struct FindingReport {
   private let finding: Finding
   private let preventsOpen: Bool
+  private var facts: [EvidenceField]
 
-  init(_ finding: Finding, in inspection: Inspection) {
+  init(_ finding: Finding, in assessment: Assessment) {
     self.finding = finding
-    preventsOpen = inspection.preventsOpen(finding)
-  }
-
-  /// Describes how recovery handles the finding.
-  private var action: String {
-    guard finding.verdict.preventsOpen, !preventsOpen else { return finding.verdict.action }
-    return "the log opens because recovery does not check this range, but reading these entries "
-      + "fails; run `walinspect repair` to see a repair plan"
+    preventsOpen = assessment.preventsOpen(finding)
+    facts = finding.evidence.fields
+    let evidence = assessment.inspection.evidence
+    if finding.firstIndex != nil, let synced = evidence.watermark.record,
+      let active = evidence.segments.last?.record, active.uid == synced.segment,
+      active.fileName == finding.file
+    {
+      facts.append(
+        EvidenceField(
+          name: "syncedThrough", value: "\(synced.last.index)",
+          explanation: "the watermark file records a sync through entry \(synced.last.index)"))
+    }
   }
 
   func json(format: String) -> JSONWriter {
@@ -32,7 +38,7 @@ struct FindingReport {
     json.field("firstIndex", finding.firstIndex)
     json.field("lastIndex", finding.lastIndex)
     json.field("detail", finding.detail)
-    json.field("action", action)
+    json.field("action", finding.action)
     if let failure = finding.failure {
       json.objects("unreadable", failure.unreadable) { json, range in
         json.field("offset", range.lowerBound)
@@ -43,7 +49,7 @@ struct FindingReport {
     }
     json.object("evidence") { json in
       json.field("kind", finding.evidence.kind)
-      for fact in finding.evidence.fields { json.field(fact.name, fact.value) }
+      for fact in facts { json.field(fact.name, fact.value) }
     }
     return json
   }
@@ -66,11 +72,11 @@ struct FindingReport {
       }
       add("error", TextFormat.escaped("\(failure.error)"))
     }
-    for (i, fact) in finding.evidence.fields.enumerated() {
+    for (i, fact) in facts.enumerated() {
       add(i == 0 ? "evidence" : "", fact.explanation, bullet: "- ")
     }
     add("severity", ExitStatus(finding.severity).label)
-    add("recovery", action)
+    add("recovery", finding.action)
     return lines
   }
 
@@ -102,6 +108,7 @@ struct FindingReport {
     if let indices = finding.rangeDescription { return indices }
     switch finding.verdict {
     case .corruptManifest, .manifestLost: return "metadata stored only in the manifest"
+    case .corruptSnapshot, .snapshotLost: return "the state and membership in this snapshot"
     case .unsupported, .foreign: return "unknown; the contents were not read"
     default: return "no entries"
     }

@@ -243,7 +243,8 @@ private struct FileTable {
 
   private static func tone(_ kind: AuxiliaryFile.Kind) -> TextStyle {
     switch kind {
-    case .manifest, .vote, .lock, .reserve, .preallocated, .leftover, .snapshot, .unrecognized:
+    case .manifest, .vote, .watermark, .lock, .reserve, .preallocated, .leftover, .snapshot,
+      .unrecognized:
       .faint
     case .unknown, .quarantine: .warning
     }

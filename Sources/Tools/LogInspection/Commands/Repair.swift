@@ -2,7 +2,9 @@ import ArgumentParser
 import LogFormat
 import LogIO
 import LogRecovery
+import LogStorage
 import RaftLogToolSupport
+import RaftNode
 
 /// The `walinspect repair` command.
 ///
@@ -47,6 +49,7 @@ struct Repair: InspectCommand {
       throw CommandFailure(
         .usage, "\(options.path) is a single segment; specify its log directory to repair it")
     }
+    if inspection.isNode { Self.printBetterRemedy(try Assessment(inspection, isDeep: true)) }
     guard apply else {
       if inspection.isLive {
         Output.printDiagnostic(
@@ -120,6 +123,15 @@ struct Repair: InspectCommand {
   }
 
   // MARK: Output
+
+  /// Tells the operator how to restore a cluster node without this command.
+  private static func printBetterRemedy(_ assessment: Assessment) {
+    guard assessment.status != .clean else { return }
+    let step = assessment.nextStep
+    Output.printDiagnostic(
+      "\(assessment.inspection.path) belongs to a cluster node, which has a better remedy than "
+        + "this repair: \(step.advice)" + (step.command.map { " (`\($0)`)" } ?? ""))
+  }
 
   private func printPlan(_ plan: RepairPlan, to output: inout Output) throws {
     if options.json {
@@ -204,7 +216,9 @@ struct Repair: InspectCommand {
     _ directory: any StorageDirectory, isVoteLost: Bool, to output: inout Output
   ) throws -> ExitStatus {
     let diagnosis = Diagnosis(try collectEvidence(directory))
-    let status = ExitStatus(diagnosis.severity)
+    let refusal = diagnosis.evidence.belongsToNode ? Self.refusal(ofNode: directory) : nil
+    let status = max(
+      ExitStatus(diagnosis.severity), refusal.map { ExitStatus(refusal: $0) } ?? .clean)
     if options.json {
       var json = JSONWriter(format: Self.format)
       json.field("type", "result")
@@ -212,17 +226,28 @@ struct Repair: InspectCommand {
       json.field("path", options.path)
       json.field("verdict", status.label)
       json.field("findings", diagnosis.findings.count)
-      json.field("opens", diagnosis.blockingFindings.isEmpty)
+      json.field("opens", refusal == nil && diagnosis.blockingFindings.isEmpty)
       try output.line(json)
     } else {
       for finding in diagnosis.findings { try output.line(TextFormat.escaped("\(finding)")) }
       try output.line("repair applied; verdict: \(status.label)")
     }
+    if let refusal { throw CommandFailure(status, "the node still refuses to start: \(refusal)") }
     if isVoteLost { try reportLostVote(diagnosis, to: &output) }
     // Exit with success if only recoverable findings or a lost vote remain. The next recovery
     // resolves recoverable findings, and no repair can restore a vote.
     let remaining = diagnosis.findings.filter { $0.verdict != .voteLost }.map(\.severity).max()
     return remaining ?? .clean <= .recoverable ? .clean : status
+  }
+
+  private static func refusal(ofNode directory: any StorageDirectory) -> LogError? {
+    var recovery: NodeRecovery?
+    do {
+      _ = try NodeOpener.dryRun(directory, recovery: &recovery)
+      return nil
+    } catch {
+      return error
+    }
   }
 
   /// Tells the operator that the repair did not restore the lost vote.

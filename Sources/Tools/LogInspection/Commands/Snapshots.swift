@@ -1,6 +1,7 @@
 import ArgumentParser
 import LogFormat
 import LogIO
+import LogRecovery
 import RaftLogToolSupport
 
 /// The `walinspect snapshots` command.
@@ -22,7 +23,7 @@ struct Snapshots: InspectCommand {
     if checks.isEmpty, !options.json { try output.line("no snapshots") }
     for (i, check) in checks.enumerated() {
       var summary: SnapshotSummary?
-      var fault = check.fault?.reason
+      var fault = check.finding?.detail
       do {
         if fault == nil { summary = try SnapshotSummary(check, in: inspection.directory) }
       } catch let error as StorageError where error.isNotFound {

@@ -18,9 +18,9 @@ struct Stat: InspectCommand {
   var deep = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let inspection = try Inspection(options.path, depth: deep ? .full : .batchIndexes)
-    let summary = try LogSummary(inspection)
-    inspection.warnIfReconstructed()
+    let assessment = try Assessment(options.path, depth: deep ? .full : .batchIndexes)
+    let summary = try LogSummary(assessment)
+    assessment.inspection.warnIfReconstructed()
     if options.json {
       try output.line(summary.json)
     } else {
@@ -41,6 +41,7 @@ struct Stat: InspectCommand {
 
 /// The data that `stat` prints.
 private struct LogSummary {
+  private let assessment: Assessment
   private let inspection: Inspection
   /// The source of segment data. Differs from `inspection` only if the log was reconstructed from
   /// segment headers.
@@ -53,8 +54,9 @@ private struct LogSummary {
   private let diskUsage: [(String, Int)]
   private let lastIndex: LogIndex
 
-  init(_ inspection: Inspection) throws {
-    self.inspection = inspection
+  init(_ assessment: Assessment) throws {
+    self.assessment = assessment
+    inspection = assessment.inspection
     log = inspection.effective
     segments = try log.summaries()
     let files = try inspection.auxiliaryFiles()
@@ -105,7 +107,8 @@ private struct LogSummary {
     var json = JSONWriter(format: "walinspect.stat/1")
     json.field("path", inspection.path)
     json.field("isDetachedSegment", inspection.isDetached)
-    json.field("isManifestLost", inspection.manifest == nil)
+    json.field(
+      "isManifestLost", inspection.manifest == nil && !inspection.diagnosis.isUninitialized)
     json.field("group", log.manifest?.group.description)
     json.field(
       "incarnation", inspection.isDetached ? nil : inspection.manifest?.incarnation.description)
@@ -128,8 +131,8 @@ private struct LogSummary {
     json.field("isLive", inspection.isLive)
     json.field("checked", log.unscannedSegmentCount == 0 ? "everything" : "footers")
     json.field("segmentsNotRead", log.unscannedSegmentCount)
-    json.field("verdict", ExitStatus(inspection.severity).label)
-    json.field("findings", inspection.findings.count)
+    json.field("verdict", assessment.status.label)
+    json.field("findings", assessment.findings.count)
     return json
   }
 
@@ -147,6 +150,13 @@ private struct LogSummary {
         json.field("term", vote.state.term)
         json.field("vote", vote.state.vote)
         json.field("generation", vote.generation)
+        json.field("hasLossRecord", vote.lossRecord != nil)
+      }
+    }
+    if let record = inspection.evidence.watermark.record {
+      json.object("watermark") { json in
+        json.field("syncedThrough", record.last.index)
+        json.field("commitHint", record.commit.index)
       }
     }
     json.field("manifestEdit", inspection.evidence.manifest?.lastEditNumber)
@@ -170,6 +180,9 @@ private struct LogSummary {
           + (inspection.isDetached ? " (single segment)" : "")),
       Line(name: "group", value: group.map { $0 + sourceSuffix } ?? "unknown (manifest lost)"),
     ]
+    if inspection.diagnosis.isUninitialized {
+      return [lines[0], Line(name: "entries", value: "none (the node has no log)"), verdictLine]
+    }
     if !inspection.isDetached { lines += directoryLines }
     lines += [
       Line(name: "entries", value: entriesLine),
@@ -197,6 +210,7 @@ private struct LogSummary {
       Line(name: "writer", value: writerLine),
       Line(name: "hard state", value: hardStateLine),
       Line(name: "manifest", value: edit ?? "lost"),
+      Line(name: "watermark", value: inspection.watermarkSummary),
     ]
   }
 
@@ -212,6 +226,7 @@ private struct LogSummary {
     guard let vote else { return "unknown (no readable vote file)" }
     let votedFor = vote.state.vote.map { "voted for \($0)" } ?? "no vote"
     return "term \(vote.state.term), \(votedFor), generation \(vote.generation)"
+      + (vote.lossRecord == nil ? "" : ", loss record pending")
   }
 
   private var entriesLine: String {
@@ -228,7 +243,7 @@ private struct LogSummary {
 
   /// Lists up to three ranges of corrupt or lost entries.
   private var damageSuffix: String {
-    let ranges = inspection.findings
+    let ranges = assessment.findings
       .filter { $0.verdict.severity >= .corrupt && $0.verdict.severity < .refused }
       .compactMap(\.rangeDescription)
     let more = ranges.count > 3 ? ", and more" : ""
@@ -256,17 +271,17 @@ private struct LogSummary {
   }
 
   private var verdictLine: Line {
-    let severity = inspection.severity
+    let status = assessment.status
     let clean: TextStyle = isFullyChecked ? .good : .plain
-    let tone: TextStyle = severity == .clean ? clean : severity == .recoverable ? .warning : .bad
+    let tone: TextStyle = status == .clean ? clean : status == .recoverable ? .warning : .bad
     let live = inspection.isLive ? " (live)" : ""
-    let count = inspection.findings.count
-    let findings =
-      count == 0
-      ? "" : ": " + TextFormat.count(count, "finding", "findings") + ", see `walinspect explain`"
+    let count = assessment.findings.count
+    var findings = count == 0 ? "" : ": " + TextFormat.count(count, "finding", "findings")
+    if assessment.refusal != nil { findings += ", \(assessment.outcome)" }
+    if status != .clean { findings += ", see `walinspect explain`" }
     let caveat = isFullyChecked ? "" : " (partial check)"
     return Line(
-      name: "verdict", value: ExitStatus(severity).label + live + findings + caveat, tone: tone)
+      name: "verdict", value: status.label + live + findings + caveat, tone: tone)
   }
 
   private var isFullyChecked: Bool { log.unscannedSegmentCount == 0 }

@@ -11,7 +11,7 @@ struct Verify: InspectCommand {
          0  clean
          1  recoverable: no synced entry is affected
          2  corrupt: acknowledged data may be affected
-         3  lost: a segment or the manifest is lost
+         3  lost: a segment, the manifest or a required snapshot is lost
          4  refused: a file is from a newer version or another cluster
          5  I/O error
         66  no log at PATH
@@ -20,44 +20,24 @@ struct Verify: InspectCommand {
   @OptionGroup var options: CommonOptions
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
-    let inspection: Inspection
+    let assessment: Assessment
     do {
-      inspection = try Inspection(options.path, depth: .full, label: "verifying")
+      assessment = try Assessment(options.path, depth: .full, label: "verifying")
     } catch {
       let failure = CommandFailure(error)
       try printVerdict(failure.status, isLive: false, findings: 0, to: &output)
       throw failure
     }
-    let snapshots = inspection.snapshots(isDeep: true)
-    let faults = snapshots.compactMap(\.fault)
-    // The exit status reflects the most severe problem in the log or its snapshots. An I/O error
-    // ranks highest, because unreadable data may hide other damage.
-    let status = ExitStatus(faults.map(\.severity).reduce(inspection.severity, max))
-    for finding in inspection.findings {
-      if options.json {
-        try output.line(FindingReport(finding, in: inspection).json(format: Self.format))
-      } else {
-        try output.line(TextFormat.escaped("\(finding)"))
-      }
-    }
-    for snapshot in snapshots {
-      if options.json {
-        if let json = snapshot.json(format: Self.format) { try output.line(json) }
-      } else if let line = snapshot.line {
-        try output.line(line)
-      }
-    }
-    for note in inspection.notes {
-      if options.json {
-        try output.line(note.json(format: Self.format))
-      } else {
-        try output.line(note.line)
-      }
+    if options.json {
+      try assessment.printRecords(format: Self.format, to: &output)
+    } else {
+      for finding in assessment.findings { try output.line(TextFormat.escaped("\(finding)")) }
+      for line in assessment.remarks { try output.line(line) }
     }
     try printVerdict(
-      status, isLive: inspection.isLive,
-      findings: inspection.findings.count + faults.count, to: &output)
-    return status
+      assessment.status, isLive: assessment.inspection.isLive, findings: assessment.findings.count,
+      to: &output)
+    return assessment.status
   }
 
   private static let format = "walinspect.verify/1"

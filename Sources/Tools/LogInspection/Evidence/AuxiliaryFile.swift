@@ -7,7 +7,7 @@ import SystemPackage
 /// A file in the log directory that is not one of the log's segments.
 struct AuxiliaryFile {
   enum Kind: String, CaseIterable {
-    case manifest, vote, lock, reserve, preallocated
+    case manifest, vote, watermark, lock, reserve, preallocated
     /// A file left by an interrupted operation. Recovery deletes it.
     case leftover
     /// A state machine snapshot.
@@ -45,7 +45,7 @@ extension Inspection {
     let snapshots = snapshots(isDeep: false).map {
       AuxiliaryFile(
         kind: .snapshot, name: $0.name.description, bytes: $0.bytes,
-        note: $0.fault.map { "unusable: \($0.reason)" }
+        note: $0.finding.map { "unusable: \($0.detail)" }
           ?? RangeFormat.entries(1, $0.name.index))
     }
     let others = evidence.unrecognizedFiles.filter { !$0.isRegular || SnapshotName($0.name) == nil }
@@ -72,6 +72,9 @@ extension Inspection {
         kind: .vote, name: file.name, bytes: file.size, note: note(evidence.votes[i]))
     }
     switch file.name {
+    case WatermarkRecord.fileName:
+      return AuxiliaryFile(
+        kind: .watermark, name: file.name, bytes: file.size, note: watermarkSummary)
     case names.lock:
       let note = isLive ? "held by a writer" : "not held"
       return AuxiliaryFile(kind: .lock, name: file.name, bytes: file.size, note: note)
@@ -80,6 +83,20 @@ extension Inspection {
         kind: .reserve, name: file.name, bytes: file.size, note: "freed on a full disk")
     default: return nil
     }
+  }
+
+  /// Describes the contents of the watermark file and any damage to it.
+  var watermarkSummary: String {
+    var parts: [String] = []
+    if let record = evidence.watermark.record {
+      let last = record.last.index
+      parts.append(last == 0 ? "no sync recorded" : "synced through entry \(last)")
+      if record.commit.index > 0 { parts.append("commit hint \(record.commit.index)") }
+    }
+    // A fault without a finding may come from a slot that a running writer was overwriting.
+    let isConfirmed = !isLive || findings.contains { $0.file == WatermarkRecord.fileName }
+    if isConfirmed, let fault = evidence.watermark.fault { parts.append(fault.message) }
+    return parts.joined(separator: ", ")
   }
 
   private func note(_ copy: ManifestCopy) -> String {

@@ -224,6 +224,8 @@ extension DetachedSegment {
     let vote = VoteFile(
       generation: 0, state: HardState(), incarnation: state.incarnation, group: state.group)
     for name in VoteFile.names { contents[name] = vote.encoded() }
+    let watermark = WatermarkRecord(incarnation: state.incarnation)
+    contents[WatermarkRecord.fileName] = watermark.encodedFile()
     let names = log.map { ($0.canonicalName, $0.fileName) }
     return OverlayDirectory(
       path: path, base: base, contents: contents,

@@ -123,8 +123,9 @@ extension LaterFrames {
 extension BreakFacts.WatermarkPosition {
   fileprivate var explanation: String {
     switch self {
-    case .above: "neither the manifest nor a recorded sync proves that the frame was durable"
-    case .atOrBelow: "the manifest or a recorded sync proves that the frame was durable"
+    case .above:
+      "neither the watermark file nor any other file records a sync of this frame"
+    case .atOrBelow: "a recorded sync proves that the frame was durable"
     }
   }
 }
@@ -193,8 +194,8 @@ extension ManifestFacts {
       EvidenceField(
         name: "referencesMissingEdit", value: "\(referencesMissingEdit)",
         explanation: referencesMissingEdit
-          ? "a frame refers to a manifest edit that is missing from both copies"
-          : "no frame refers to a missing manifest edit"),
+          ? "another file refers to a manifest edit that is missing from both copies"
+          : "no other file refers to a missing manifest edit"),
       EvidenceField(
         name: "isInitialized", value: "\(isInitialized)",
         explanation: isInitialized

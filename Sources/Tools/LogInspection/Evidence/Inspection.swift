@@ -34,13 +34,6 @@ struct Inspection {
   /// Whether this inspection uses a manifest synthesized from segment headers in place of a lost
   /// manifest.
   let isReconstructed: Bool
-  /// The findings of a second scan, limited to the data that recovery reads.
-  ///
-  /// The main scan reads more than recovery does, so it can find damage that recovery would not
-  /// notice. The second scan determines whether the log would still open. The value is `nil` if the
-  /// second scan was skipped, which happens if the main scan found nothing that could prevent the
-  /// log from opening, or if the manifest is unusable or synthesized.
-  private let recoveryFindings: [Finding]?
   /// Maps the file names in a synthesized manifest to the names on disk.
   private let onDiskNames: [String: String]
   /// A second inspection of the log that uses a manifest synthesized from segment headers. Empty if
@@ -52,9 +45,11 @@ struct Inspection {
 
   /// Scans the log directory or segment file at `path`.
   ///
-  /// - Throws: `CommandFailure` with the status `noLog` if there is no log at `path`.
+  /// - Throws: `CommandFailure` with the status `noLog` if there is no log at `path`. With
+  ///   `allowsBootstrap`, the directory of a node that has not created its log yet is accepted.
   init(
-    _ path: String, depth: ScanDepth = .batchIndexes, label: String = "reading"
+    _ path: String, depth: ScanDepth = .batchIndexes, label: String = "reading",
+    allowsBootstrap: Bool = false
   ) throws {
     let directory: any StorageDirectory
     do throws(StorageError) {
@@ -68,7 +63,7 @@ struct Inspection {
       return
     }
     try self.init(path, directory, isDetached: false, depth: depth, label: label)
-    if diagnosis.isUninitialized {
+    if diagnosis.isUninitialized, !(allowsBootstrap && isNode) {
       throw Self.noLog(path, "the directory has not been initialized")
     }
   }
@@ -104,12 +99,6 @@ struct Inspection {
       if isDetached { finding.detail += Self.noManifestSuffix }
       return finding
     }
-    let hasManifest =
-      scan.diagnosis.evidence.manifest != nil && !scan.diagnosis.isManifestUnreadable
-    let hasBlockingFinding = scan.findings.contains(where: \.verdict.preventsOpen)
-    recoveryFindings =
-      hasManifest && hasBlockingFinding && !isDetached && !isReconstructed
-      ? try StableScan(directory).findings : nil
     reconstruction = try Self.reconstruct(scan, path, directory, depth: depth, label: label)
     findings = scanFindings + reconstruction.flatMap(\.segmentFindings)
   }
@@ -219,18 +208,15 @@ extension Inspection {
 
   var evidence: DirectoryEvidence { diagnosis.evidence }
 
-  /// Whether recovery refuses to open the log. Damage that only a full scan detects does not
-  /// prevent the log from opening.
-  var refusesToOpen: Bool { (recoveryFindings ?? findings).contains(where: \.verdict.preventsOpen) }
+  /// Whether the directory belongs to a cluster node. The watermark file still shows this if the
+  /// vote files and the snapshots are lost.
+  var isNode: Bool {
+    !isDetached && (evidence.belongsToNode || evidence.watermark.record?.memberCount ?? 0 > 0)
+  }
 
-  /// Returns whether `finding` prevents the log from opening.
-  func preventsOpen(_ finding: Finding) -> Bool {
-    guard finding.verdict.preventsOpen, let detected = recoveryFindings else {
-      return finding.verdict.preventsOpen
-    }
-    return detected.contains {
-      $0.verdict == finding.verdict && $0.file == finding.file && $0.offset == finding.offset
-    }
+  /// Whether the node has not finished bootstrapping or joining a cluster.
+  var isBootstrapping: Bool {
+    isNode && evidence.files.contains { $0.name == DirectoryEvidence.FileNames.bootstrap }
   }
 
   /// The state recorded in the manifest, or `nil` if no copy is usable.
@@ -241,8 +227,6 @@ extension Inspection {
   var segments: [SegmentEvidence] {
     evidence.segments.filter { $0.record.uid != DetachedSegment.placeholderUID }
   }
-
-  var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
 
   /// Returns the on-disk file name of a segment.
   func fileName(_ record: SegmentRecord) -> String {

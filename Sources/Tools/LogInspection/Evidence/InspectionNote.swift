@@ -5,19 +5,22 @@ import RaftLogToolSupport
 /// An informational message about a file. Unlike a finding, a note never affects the exit status.
 struct InspectionNote {
   let file: String
-  let offset: Int
+  var offset: Int?
   let detail: String
 
   func json(format: String) -> JSONWriter {
     var json = JSONWriter(format: format)
     json.field("type", "note")
     json.field("file", file)
-    json.field("offset", offset)
+    json.field("offset", offset ?? 0)
     json.field("detail", detail)
     return json
   }
 
-  var line: String { TextFormat.escaped("note: \(file) at byte \(offset): \(detail)") }
+  var line: String {
+    let position = offset.map { " at byte \($0)" } ?? ""
+    return TextFormat.escaped("note: \(file)\(position): \(detail)")
+  }
 }
 
 extension Inspection {
@@ -30,7 +33,28 @@ extension Inspection {
           detail: "the frame's padding is corrupt; no data is affected")
       }
     }
-    return padding + originNotes + lossNotes
+    return padding + originNotes + lossNotes + nodeNotes
+  }
+
+  /// Notes for an unfinished bootstrap and for a pending loss record.
+  private var nodeNotes: [InspectionNote] {
+    var notes: [InspectionNote] = []
+    if isBootstrapping {
+      notes.append(
+        InspectionNote(
+          file: DirectoryEvidence.FileNames.bootstrap,
+          detail: "the node has not finished bootstrapping or joining a cluster"))
+    }
+    if let vote = evidence.vote, vote.lossRecord != nil,
+      let copy = evidence.votes.firstIndex(where: { $0.file == vote })
+    {
+      notes.append(
+        InspectionNote(
+          file: VoteFile.names[copy],
+          detail: "a loss record is pending: the node may have lost acknowledged entries and "
+            + "cannot become leader until it has caught up from a leader"))
+    }
+    return notes
   }
 
   /// Notes for segments that were repaired from peers or transferred from another node.

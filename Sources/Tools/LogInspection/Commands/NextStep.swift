@@ -1,0 +1,96 @@
+import LogRecovery
+import LogStorage
+import RaftLogToolSupport
+import RaftNode
+
+/// What the operator should do about a directory.
+struct NextStep {
+  let advice: String
+  /// The command that `advice` introduces, if any.
+  let command: String?
+
+  fileprivate init(_ advice: String, command: String? = nil) {
+    self.advice = advice
+    self.command = command
+  }
+}
+
+extension Assessment {
+  var nextStep: NextStep {
+    guard inspection.isDetached else {
+      return accessStep ?? (inspection.isNode ? nodeStep : standaloneStep)
+    }
+    return status <= .recoverable
+      ? NextStep("none")
+      : NextStep("save the readable entries", command: "walinspect salvage \(path) --to FILE")
+  }
+
+  /// The inspected path as a shell word.
+  private var path: String {
+    let path = inspection.path
+    if path.allSatisfy({ $0.isLetter || $0.isNumber || "/._-".contains($0) }) { return path }
+    return "'" + path.map { $0 == "'" ? "'\"'\"'" : "\($0)" }.joined() + "'"
+  }
+
+  /// The step for files that this program cannot or must not use. No repair can resolve those.
+  private var accessStep: NextStep? {
+    let verdicts = findings.filter(preventsOpen).map(\.verdict)
+    let code = unexplainedRefusal?.code
+    let advice: String
+    if verdicts.contains(.unsupported) || code == .unsupported {
+      return NextStep("use the version of raftlog that wrote these files")
+    } else if verdicts.contains(.inputOutput) || code == .storage {
+      advice = "correct the type and permissions of the files, or copy them to a healthy device"
+    } else if verdicts.contains(.foreign) || code == .foreign || code == .notALogDirectory {
+      advice = "move the files that do not belong to this log out of the directory"
+    } else {
+      return nil
+    }
+    return NextStep(advice + ", then check again", command: "walinspect explain \(path)")
+  }
+
+  private var nodeStep: NextStep {
+    let isDamaged = status > .recoverable
+    if inspection.isLive {
+      return isDamaged
+        ? NextStep("keep the node running and scrub it", command: "raftlog scrub --at HOST:PORT")
+        : NextStep("none")
+    }
+    if opens {
+      let needsPeers = (isDamaged || recovery?.lossRecord != nil) && !isOnlyMember
+      return NextStep("start the node" + (needsPeers ? "; it repairs itself from its peers" : ""))
+    }
+    if isOnlyMember {
+      return NextStep(
+        "the cluster has no other member, so restore the damaged files or continue with the "
+          + "remaining data", command: "raftlog recover-quorum --data \(path)")
+    }
+    let remedy =
+      "start a node with a new ID, an empty directory and --join, and replace this member"
+    let bootstrap =
+      "if no node has completed the bootstrap, delete all data directories; otherwise "
+    return NextStep(
+      inspection.isBootstrapping ? bootstrap + remedy : remedy,
+      command: "raftlog members replace OLD_ID NEW_ID=HOST:PORT --at HOST:PORT")
+  }
+
+  private var standaloneStep: NextStep {
+    let needsRepair = findings.contains {
+      $0.verdict.preventsOpen || $0.verdict == .ambiguousTail || $0.verdict == .badFooter
+    }
+    if needsRepair {
+      return NextStep(
+        (inspection.isLive ? "stop the writer and " : "") + "review the repair plan",
+        command: "walinspect repair \(path)")
+    }
+    guard opens else {
+      return NextStep("save the readable entries", command: "walinspect salvage \(path) --to FILE")
+    }
+    if status == .ioError { return NextStep("copy the directory to a healthy device") }
+    if findings.isEmpty { return NextStep("none") }
+    return inspection.isLive
+      ? NextStep("restart the writer, which runs recovery")
+      : NextStep(
+        "open the log, which runs recovery", command: "raftlog append --data \(path) < /dev/null")
+  }
+}

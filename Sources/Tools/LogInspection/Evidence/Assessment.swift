@@ -1,0 +1,148 @@
+import LogFormat
+import LogIO
+import LogRecovery
+import LogStorage
+import Raft
+import RaftLogToolSupport
+import RaftNode
+
+/// The verdict that `verify`, `explain` and `stat` report.
+///
+/// A dry run of recovery decides whether the directory opens and how each finding is handled. The
+/// inspection reads more than recovery does, and contributes the damage that recovery would miss.
+struct Assessment {
+  let inspection: Inspection
+  private(set) var findings: [Finding] = []
+  /// The error with which the dry run failed.
+  private(set) var refusal: LogError?
+  /// The state in which a stopped member would start, if the dry run got far enough to know it.
+  private(set) var recovery: NodeRecovery?
+  /// The findings that recovery detects.
+  private var detected: [Finding] = []
+
+  init(_ path: String, depth: ScanDepth, label: String = "reading") throws {
+    let inspection = try Inspection(path, depth: depth, label: label, allowsBootstrap: true)
+    try self.init(inspection, isDeep: depth == .full)
+  }
+
+  /// Assesses an inspected directory. If `isDeep` is true, every snapshot is verified in full.
+  init(_ inspection: Inspection, isDeep: Bool) throws {
+    self.inspection = inspection
+    let snapshots = inspection.snapshots(isDeep: isDeep).compactMap(\.finding)
+    findings = inspection.findings.filter { $0.verdict != .uninitialized } + snapshots
+    if try inspection.isDetached || inspection.isLive || !dryRun() {
+      let needsScan = !inspection.isDetached && findings.contains(where: \.verdict.preventsOpen)
+      detected = needsScan ? try StableScan(inspection.directory).findings : findings
+    }
+    findings += (recovery?.findings ?? []).filter { !findings.contains(where: $0.isSameDamage) }
+    findings = findings.map {
+      var finding = $0
+      finding.action = action(for: finding)
+      return finding
+    }
+  }
+
+  /// Plans the recovery. Returns false, and ignores the result, if a writer has opened the
+  /// directory since the inspection.
+  private mutating func dryRun() throws -> Bool {
+    let directory = inspection.directory
+    do throws(LogError) {
+      let plan =
+        try inspection.isNode
+        ? NodeOpener.dryRun(directory, recovery: &recovery) : LogOpener.dryRun(directory)
+      detected = plan.findings
+    } catch {
+      (refusal, detected) = (error, error.findings)
+    }
+    guard try directory.isLocked() || StableScan.hasChanged(inspection.evidence, directory) else {
+      return true
+    }
+    (refusal, recovery) = (nil, nil)
+    return false
+  }
+
+  /// Whether the log opens or the node starts. While a writer is running, this is an estimate from
+  /// the findings.
+  var opens: Bool { refusal == nil && !findings.contains(where: preventsOpen) }
+
+  /// Returns whether `finding` is a reason that the log does not open or the node does not start.
+  func preventsOpen(_ finding: Finding) -> Bool {
+    if recovery?.refusal != nil { return finding.verdict.severity >= .corrupt }
+    if case .snapshot = finding.evidence { return refusal != nil && finding.verdict.preventsOpen }
+    let isDetected = detected.contains(where: finding.isSameDamage)
+    guard inspection.isNode else { return finding.verdict.preventsOpen && isDetected }
+    return finding.verdict == .voteLost || finding.preventsMemberOpen && isDetected
+  }
+
+  /// The refusal, unless a finding already accounts for it.
+  var unexplainedRefusal: LogError? { findings.contains(where: preventsOpen) ? nil : refusal }
+
+  /// The status of the most severe problem. It is never `clean` if the directory does not open.
+  var status: ExitStatus {
+    var statuses = findings.map { ExitStatus($0.severity) }
+    if let refusal = unexplainedRefusal { statuses.append(ExitStatus(refusal: refusal)) }
+    if recovery?.unreadable.isEmpty == false { statuses.append(.corrupt) }
+    return statuses.max() ?? .clean
+  }
+
+  /// Whether the node is known to have no peers.
+  var isOnlyMember: Bool {
+    recovery?.refusal != nil || inspection.evidence.watermark.record?.memberCount == 1
+  }
+
+  /// Says whether the log opens or the node starts.
+  var outcome: String {
+    if inspection.isNode { return opens ? "the node can start" : "the node refuses to start" }
+    return opens ? "the log can still be opened" : "the log cannot be opened"
+  }
+
+  private func action(for finding: Finding) -> String {
+    let planned = detected.first(where: finding.isSameDamage)
+    guard inspection.isNode else {
+      guard finding.verdict.preventsOpen, planned == nil else { return finding.action }
+      return "the log opens because recovery does not check this range, but reading these entries "
+        + "fails; run `walinspect repair` to see a repair plan"
+    }
+    if refusal != nil { return "the node refuses to start and does not modify the directory" }
+    if let planned, let recovery {
+      guard finding.verdict == .corruptSnapshot, let fallback = recovery.snapshot else {
+        return planned.action
+      }
+      return planned.action + "; it falls back to \(fallback.info.name)"
+    }
+    if preventsOpen(finding) || finding.verdict.severity < .corrupt { return finding.action }
+    if case .snapshot = finding.evidence {
+      return "the node does not start from this snapshot"
+    }
+    return isOnlyMember
+      ? "the node has no peers to repair this from, and starts only if a snapshot covers the damage"
+      : "the running node finds the damage when it scrubs this file, and repairs it from its peers"
+  }
+
+  /// Writes one JSON object for each finding and note, and one for an unexplained refusal.
+  func printRecords(format: String, to output: inout Output) throws {
+    for finding in findings {
+      try output.line(FindingReport(finding, in: self).json(format: format))
+    }
+    for note in inspection.notes { try output.line(note.json(format: format)) }
+    guard let refusal = unexplainedRefusal else { return }
+    var json = JSONWriter(format: format)
+    json.field("type", "refusal")
+    json.field("severity", ExitStatus(refusal: refusal).label)
+    json.field("detail", refusal.message)
+    try output.line(json)
+  }
+
+  /// The lines of text for the notes and for an unexplained refusal.
+  var remarks: [String] {
+    inspection.notes.map(\.line)
+      + (unexplainedRefusal.map { [TextFormat.escaped("error: \($0.message)")] } ?? [])
+  }
+}
+
+extension Finding {
+  /// Returns whether a finding from another scan describes the same damage.
+  fileprivate func isSameDamage(as other: Finding) -> Bool {
+    verdict == other.verdict && file == other.file && offset == other.offset
+  }
+}
