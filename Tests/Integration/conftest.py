@@ -18,6 +18,7 @@ from harness.faults import Fault, compile_fault_library
 from harness.log import Log
 from harness.privileges import STARTED_BY_ROOT, drop_privileges
 from harness.process import REPOSITORY, kill_children, kill_process_groups, run, unavailable
+from harness.recovery import Keys
 
 PROGRAMS = ["raftlog", "walinspect", "logbench", "raftlog-sim"]
 
@@ -151,6 +152,12 @@ def log(scratch):
 def cluster():
     """A cluster without nodes. Call `start`."""
     return Cluster()
+
+
+@pytest.fixture
+def keys(cluster, seed):
+    """Writes keys to `cluster`, and checks later that none was lost."""
+    return Keys(cluster, random.Random(seed))
 
 
 @pytest.fixture(scope="session")

@@ -3,5 +3,5 @@
 import pytest
 
 pytest.register_assert_rewrite(
-    "harness.cluster", "harness.faults", "harness.log", "harness.process"
+    "harness.cluster", "harness.faults", "harness.log", "harness.process", "harness.recovery"
 )

@@ -114,7 +114,8 @@ class Node:
         assert self.wait() == Exit.OK, f"{self} did not shut down cleanly"
 
     @contextlib.contextmanager
-    def _connection(self):
+    def connection(self):
+        """A client connection without retries."""
         options = dict(self.cluster.client_options)
         connection = (redis.SSLConnection if options.pop("ssl", False) else redis.Connection)(
             host=HOST,
@@ -132,7 +133,7 @@ class Node:
 
     def call(self, *command):
         """Sends one command on a new connection, without retries. Raises `redis.RedisError`."""
-        with self._connection() as connection:
+        with self.connection() as connection:
             connection.send_command(*command)
             return connection.read_response()
 
@@ -141,7 +142,7 @@ class Node:
 
         def write(client):
             value = random.Random(client).randbytes(value_bytes)
-            with self._connection() as connection:
+            with self.connection() as connection:
                 for number in range(client, writes, clients):
                     connection.send_command("SET", f"key:{number % keys:012}", value)
                     assert connection.read_response() == "OK"

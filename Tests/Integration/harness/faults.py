@@ -6,6 +6,8 @@ from pathlib import Path
 
 from .process import run, unavailable
 
+SECTOR, PAGE = 512, 4096
+
 
 def compile_fault_library(directory):
     """Compiles fault_injection.c into `directory` and returns the path of the library."""
@@ -64,6 +66,13 @@ def overwrite(path, offset, data):
     with open(path, "r+b") as file:
         file.seek(offset)
         file.write(data)
+
+
+def zero_pages(path, offset, count=None):
+    """Zeroes `count` pages, or the rest of the file, from the page that contains `offset`."""
+    start = offset - offset % PAGE
+    rest = os.path.getsize(path) - start
+    overwrite(path, start, bytes(rest if count is None else min(rest, count * PAGE)))
 
 
 def flip_bits(path, offset, mask=1):

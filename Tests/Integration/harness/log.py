@@ -4,10 +4,14 @@ import hashlib
 import select
 import shutil
 import signal
+import struct
 import subprocess
+from collections import namedtuple
 from pathlib import Path
 
 from .process import TIMEOUT, raftlog, spawn, walinspect
+
+Watermark = namedtuple("Watermark", "last commit")
 
 
 class Log:
@@ -28,6 +32,25 @@ class Log:
 
     def verify(self, *arguments, **options):
         return walinspect("verify", *arguments, self, **options)
+
+    def opens(self):
+        """Whether `walinspect explain` predicts that the directory opens."""
+        opens = walinspect("explain", "--json", self, status=None).records[-1]["opens"]
+        assert isinstance(opens, bool)
+        return opens
+
+    def watermark(self):
+        """The last index and the commit hint in the newer slot of the watermark file."""
+        slots = struct.iter_unpack("<16xQ48xQ8xQ4000x", (self.path / "watermark").read_bytes())
+        _generation, last, commit = max(slots)
+        return Watermark(last, commit)
+
+    def find(self, data):
+        """The newest segment that contains these bytes, and their offset."""
+        for file in reversed(self.segments()):
+            if (offset := file.read_bytes().find(data)) >= 0:
+                return file, offset
+        raise AssertionError(f"no segment of {self} contains {data[:40]!r}")
 
     def writer(self, *arguments, **options):
         return Writer(self, *arguments, **options)
