@@ -146,6 +146,16 @@ import Testing
     #expect(throws: LogError.self) { try fixture.batches(from: 2, through: 2) }
   }
 
+  @Test func unreadableSectorDoesNotHideOtherBatches() throws {
+    try receive(terms: [1, 1, 1])
+    idle()
+    fixture.disk.faults = [.unreadable(file: segment, sector: 2 * Layout.page / Layout.sector)]
+    try restart()
+    #expect(try fixture.batches(from: 3, through: 3).count == 1)
+    try supply(batch(2...2))
+    #expect(fixture.repairedFiles == [segment])
+  }
+
   @Test func intactEntriesOfCorruptBatchAreServedAndKept() throws {
     try receive(batch(1...3))
     idle()

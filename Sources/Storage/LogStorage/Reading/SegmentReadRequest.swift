@@ -108,7 +108,9 @@ package struct SegmentReadRequest: Sendable {
     let batches =
       try batches
       ?? cache.batches(of: record) {
-        try SegmentIndex.load(record, header: header, from: file).requireComplete()
+        // After a read error, the index still locates the other batches. A read that starts at an
+        // omitted batch fails and clears the cache.
+        try SegmentIndex.load(record, header: header, from: file).batches
       }
     var reader = try BatchReader(
       file, header: header, path: "\(path)/\(record.fileName)",

@@ -235,7 +235,9 @@ package struct SegmentScrub: Sendable {
     for segmentBreak in scan?.breaks ?? [] {
       guard let file, let page = try? file.read(Layout.frameHeader, at: segmentBreak.offset),
         let frame = try? Frame(decoding: page.span, seed: header.seed), frame.kind == .batch,
-        let body = try? file.read(frame.bodyBytes, at: segmentBreak.offset + Layout.frameHeader),
+        let body = try? file.readTolerantly(
+          frame.bodyBytes, at: segmentBreak.offset + Layout.frameHeader
+        ).bytes,
         let batch = try? Batch(body), batch.header.checksum == frame.bodyChecksum
       else { continue }
       batches.append(batch)
