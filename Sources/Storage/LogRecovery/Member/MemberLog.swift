@@ -73,11 +73,14 @@ package struct MemberLog: Sendable {
     } catch {
       throw RecoveryError(error)
     }
-    isVoteLost = evidence.vote == nil || max(terms.lastTerm, snapshot.term) > vote.state.term
+    // A loss record has a higher term if a peer reported that the hard state was rolled back.
+    let knownTerm = max(terms.lastTerm, snapshot.term, vote.lossRecord?.term ?? 0)
+    isVoteLost = evidence.vote == nil || knownTerm > vote.state.term
     guard !isVoteLost || fallbackVote != nil else {
       throw RecoveryError(
         voteLostIn: diagnosis,
-        because: "the vote files have term \(vote.state.term), which is older than the log")
+        because:
+          "the vote files have term \(vote.state.term), but the node had reached term \(knownTerm)")
     }
   }
 
