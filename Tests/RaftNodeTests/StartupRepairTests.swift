@@ -317,9 +317,11 @@ import Testing
     #expect(status.hardState.term == 1 && status.commit == 0)
   }
 
-  @Test func stateMachineAheadOfDamagedLogWaitsForCatchUp() throws {
+  @Test(arguments: [true, false]) func stateMachineAheadOfDamagedLogWaitsForCatchUp(
+    hasWatermark: Bool
+  ) throws {
     try receive(terms: [1, 1, 1], commit: 3)
-    idle()
+    if hasWatermark { idle() }
     try zero(pages: 2..<16)
     let status = try NodeOpener.open(
       1, fixture.disk, group: fixture.node.group, options: Self.options, seed: 5, reporter: .silent

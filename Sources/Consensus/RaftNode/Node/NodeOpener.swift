@@ -70,12 +70,22 @@ package struct OpenedNode: ~Copyable {
     let info = snapshotIndex > 0 ? snapshot?.info : nil
     // A state machine that persists its state may be ahead of a damaged log. The node then counts
     // from the snapshot, and the state machine skips the entries that it has already applied.
-    let isDamaged = engine.lossRecord != nil || !unknownConfigurations.isEmpty
+    var lossRecord = engine.lossRecord
+    let members = (configurations.last ?? baseConfiguration).configuration.members
+    if applied > engine.lastIndex, engine.lastIndex > 0, members.count > 1,
+      lossRecord?.upperBound?.index ?? 0 < applied
+    {
+      // Only durable entries are applied, so this proves a loss that recovery could not detect.
+      lossRecord = LossRecord(term: engine.hardState.term, upperBound: nil).merged(with: lossRecord)
+      // A newly opened engine accepts every save.
+      _ = try? engine.save(lossRecord: lossRecord)
+    }
+    let isDamaged = lossRecord != nil || !unknownConfigurations.isEmpty
     let applied = isDamaged ? min(applied, snapshotIndex) : applied
     var recovered = RecoveredState(
       id: id, incarnation: incarnation, boot: engine.boot, hardState: engine.hardState,
       terms: engine.terms, snapshot: info, base: baseConfiguration, configurations: configurations,
-      applied: applied, lossRecord: engine.lossRecord)
+      applied: applied, lossRecord: lossRecord)
     recovered.commitHint = engine.commitHint
     recovered.unknownConfigurations = unknownConfigurations
     var raft = options.raft
