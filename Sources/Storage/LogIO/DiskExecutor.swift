@@ -106,7 +106,10 @@ package struct DiskExecutor: ~Copyable {
     while offset < end {
       let chunk = try source.readTolerantly(min(1 << 20, end - offset), at: offset).bytes
       if chunk.isEmpty { break }
-      try target.write(chunk, at: offset - start)
+      // Leave a hole for the unused space of a segment. The last chunk sets the file size.
+      if !chunk.span.isZero || offset + chunk.count == end {
+        try target.write(chunk, at: offset - start)
+      }
       offset += chunk.count
     }
   }

@@ -115,7 +115,11 @@ struct RecoveryPlanner {
     steps.append(.makeDirectory(quarantine))
     for (file, offset) in tails {
       let copy = try directory.quarantineName("\(file).from-\(offset).boot-\(boot.counter)")
-      steps += [.copy(file, from: offset, to: copy), .sync(copy), .close(copy)]
+      // Copy to a temporary name, so that the next attempt deletes a copy that filled the disk.
+      let temporary = DirectoryEvidence.FileNames.temporary(file)
+      steps += [
+        .copy(file, from: offset, to: temporary), .sync(temporary), .rename(temporary, to: copy),
+      ]
     }
     steps += [.syncDirectory(quarantine), .syncDirectory(nil)]
   }
