@@ -90,7 +90,10 @@ extension LogEngine {
   ///   nothing is scheduled.
   package mutating func writeReplacement(_ segment: RebuiltSegment, for corruptUID: UID) -> Bool {
     precondition(pendingReplacement == nil, "a segment replacement is already pending")
-    guard segment.record.capacity <= remainingQuota else { return false }
+    // The corrupt file leaves the log. A log at its quota may be unable to compact until then.
+    let corrupt = manifest.segments.first { $0.uid == corruptUID }
+    let freedBytes = corrupt.map { $0.seal?.size ?? $0.capacity } ?? 0
+    guard segment.record.capacity - freedBytes <= max(remainingQuota, 0) else { return false }
     pendingReplacement = SegmentReplacement(corruptUID: corruptUID, segment: segment)
     return true
   }
