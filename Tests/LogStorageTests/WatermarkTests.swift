@@ -4,6 +4,7 @@ import LogIO
 import LogRecovery
 import LogStorage
 import SimulatedIO
+import SystemPackage
 import Testing
 
 /// Tests the watermark file of a standalone log.
@@ -51,6 +52,17 @@ import Testing
       let record = try #require(try WatermarkEvidence.read(in: fixture.disk).record)
       #expect(index - record.last.index <= 100 && record.generation <= 3)
     }
+  }
+
+  @Test func failedWriteIsRetriedOnIdleLog() throws {
+    let fixture = try makeLog()
+    let next = fixture.engine.nextJob(.background, now: .milliseconds(100))
+    let job = try #require(next)
+    let error = StorageError(.write, path: WatermarkRecord.fileName, errno: .noSpace)
+    fixture.engine.completed(
+      job.id, StepFailure(step: job.steps[0], error: error), now: .milliseconds(100))
+    try fixture.runUntilIdle(at: .milliseconds(200))
+    #expect(try durableRecord(fixture)?.last.index == 3)
   }
 
   @Test func watermarkExcludesUnsyncedEntries() throws {

@@ -93,7 +93,7 @@ extension LogEngine {
 
   // MARK: Completion
 
-  mutating func didFinish(_ work: BackgroundWork) {
+  mutating func didFinish(_ work: BackgroundWork, now: Duration) {
     switch work {
     case .preallocate(let segment):
       allocator.didPreallocate(segment)
@@ -109,7 +109,7 @@ extension LogEngine {
       sealer.resume()
     case .createReserve:
       reserve.didCreate()
-    case .watermark: watermarkWriter.didWrite()
+    case .watermark: watermarkWriter.didWrite(now: now)
     case .quarantine(let name):
       cleaner.didQuarantine()
       manifestWriter.recordDeletion(of: [name])
@@ -122,11 +122,16 @@ extension LogEngine {
     }
   }
 
-  mutating func didFail(_ work: BackgroundWork, _ failure: StepFailure) {
+  mutating func didFail(_ work: BackgroundWork, _ failure: StepFailure, now: Duration) {
     let error = failure.error
     let cause = LogError(writing: error)
     if case .quarantine = work, error.hadNoEffect || cause.code == .diskFull {
       cleaner.didFailToQuarantine()
+      return
+    }
+    if case .watermark = work, error.hadNoEffect || cause.code == .diskFull {
+      // The previous record remains a valid lower bound.
+      if watermarkWriter.didFail(now: now, retries: !isClosing) { warnings.append(error) }
       return
     }
     if error.hadNoEffect, tolerateFailure(work, failure) { return }
@@ -145,9 +150,8 @@ extension LogEngine {
       reserve.didFailToCreate()
     case .seal:
       sealer.didRunOutOfSpace()
-    case .watermark: warnings.append(error)
     case .writeReplacement(let uid): discardReplacement(uid)
-    case .deleteSegments, .deleteTemporaryFiles, .quarantine:
+    case .deleteSegments, .deleteTemporaryFiles, .quarantine, .watermark:
       poison(LogError(poisoning: error))
     }
   }
@@ -178,9 +182,7 @@ extension LogEngine {
     case .seal(let uid, _):
       guard error.isNotFound else { return false }
       sealer.didFindFileMissing(uid)
-    // The previous record remains a valid lower bound.
-    case .watermark: break
-    case .quarantine: return false
+    case .quarantine, .watermark: return false
     }
     warnings.append(error)
     return true

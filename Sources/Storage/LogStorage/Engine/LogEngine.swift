@@ -548,7 +548,7 @@ package struct LogEngine: ~Copyable {
     } else if case .busy(let job, let work) = background, job == id {
       background = .idle
       guard poison == nil else { return }
-      if let failure { didFail(work, failure) } else { didFinish(work) }
+      if let failure { didFail(work, failure, now: now) } else { didFinish(work, now: now) }
     } else {
       preconditionFailure("completed job is not in flight")
     }

@@ -16,6 +16,7 @@ struct WatermarkWriter: ~Copyable {
   private(set) var needsRewrite = false
   /// The generation of the last write that succeeded.
   private(set) var durableGeneration: UInt64
+  private var isFailing = false
   private let interval: Duration
 
   init(_ opened: OpenedLog, interval: Duration) {
@@ -61,7 +62,22 @@ struct WatermarkWriter: ~Copyable {
 
   mutating func requestRewrite() { (deadline, isDue, needsRewrite) = (nil, true, true) }
 
-  mutating func didWrite() { durableGeneration = record.generation }
+  /// Ends a write. The next one waits for a full interval if it became due in the meantime, so that a
+  /// slow device still has time for the other background jobs.
+  mutating func didWrite(now: Duration) {
+    (durableGeneration, isFailing) = (record.generation, false)
+    if isDue, !needsRewrite { (deadline, isDue) = (now + interval, false) }
+  }
+
+  /// Schedules a retry if `retries` is true.
+  ///
+  /// - Returns: Whether the previous write had succeeded, in which case the caller reports the failure.
+  mutating func didFail(now: Duration, retries: Bool) -> Bool {
+    // The retry uses the same slot, because the other one holds the only valid record.
+    record.generation = durableGeneration
+    if retries { schedule(now) }
+    return !exchange(&isFailing, with: true)
+  }
 
   mutating func nextTask(manifestEdit: UInt64) -> BackgroundTask? {
     guard isDue else { return nil }
