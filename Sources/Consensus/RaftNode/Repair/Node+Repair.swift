@@ -71,6 +71,8 @@ extension Node {
   mutating func advanceRepairs() {
     guard core.roleKind != .halted else { return }
     advanceSnapshotScrub()
+    // Truncation can remove the only configuration that this node has.
+    if core.memberCount == 0 { configurationRepair.isActive = true }
     fileScrubber.enqueueIfDue(at: now)
     if fileScrubber.isBusy { advanceFileScrub() }
     if configurationRepair.isActive { advanceConfigurationRepair() }

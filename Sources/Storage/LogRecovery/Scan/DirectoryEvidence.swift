@@ -246,7 +246,9 @@ extension DirectoryEvidence {
     }
     if let state = evidence.manifest?.state {
       evidence.checkVotes(against: state)
-      evidence.watermark.require(incarnation: state.incarnation)
+    }
+    if let incarnation = evidence.manifest?.state.incarnation ?? evidence.vote?.incarnation {
+      evidence.watermark.require(incarnation: incarnation)
     }
     let sizes = Dictionary(evidence.files.map { ($0.name, $0.size) }, uniquingKeysWith: { $1 })
     let total = sizes.values.reduce(0) { Self.saturatingSum($0, $1) }
@@ -498,6 +500,11 @@ extension SegmentEvidence {
     let headerRead = try file.readTolerantly(Layout.segmentHeader, at: 0)
     failure.record(headerRead)
     checkHeader(headerRead.bytes, expected: expected)
+    if header == .otherSegment {
+      // If the first frame belongs to the expected segment, only the header was overwritten.
+      let first = try file.readTolerantly(Layout.frameHeader, at: Layout.segmentHeader).bytes
+      if (try? Frame(decoding: first.span, seed: expected.seed)) != nil { header = .corrupt }
+    }
     guard header == .valid || header == .corrupt else { return }
     if isActive {
       scan = try SegmentScan.scan(file, header: expected, capacity: record.capacity)
