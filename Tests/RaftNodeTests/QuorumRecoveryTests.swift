@@ -60,7 +60,8 @@ import Testing
     #expect(file.info.configuration.configuration.members.map(\.address) == ["there:1"])
   }
 
-  /// Creates the new cluster, checks that it ends right after `recovery.last`, and returns its disk.
+  /// Creates the new cluster, checks that it ends right after `recovery.last`, and returns its
+  /// disk.
   @discardableResult
   private func createCluster(_ recovery: QuorumRecovery) throws -> SimulatedDisk {
     let disk = SimulatedDisk()

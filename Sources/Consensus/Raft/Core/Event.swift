@@ -44,13 +44,13 @@ public enum Event: Sendable {
   /// The leader cannot read the entry at this index, and the members with these incarnations do not
   /// have it. Each of them must have replied in the current term, without a loss record.
   ///
-  /// If they form a quorum, the entry was never committed. The leader then steps down and deletes the
-  /// entry and all later entries.
+  /// If they form a quorum, the entry was never committed. The leader then steps down and deletes
+  /// the entry and all later entries.
   case entryAbsent(LogIndex, from: Set<UID>)
   /// The cluster's initial configuration, which this node had lost, is durable again.
   indirect case initialConfigurationRestored(Configuration)
-  /// This node's storage was rolled back, so it may have lost entries that it acknowledged. The node
-  /// becomes a follower and saves a loss record.
+  /// This node's storage was rolled back, so it may have lost entries that it acknowledged. The
+  /// node becomes a follower and saves a loss record.
   case rolledBack
   /// A local snapshot is corrupt, so compaction must not rely on it.
   case snapshotCorrupt(UID)

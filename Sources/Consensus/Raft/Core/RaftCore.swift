@@ -217,8 +217,9 @@ public struct RaftCore: ~Copyable {
   /// never commit again, because it cannot replicate the entry.
   ///
   /// The first commit of an entry uses the configuration before that entry or its direct successor,
-  /// and their quorums intersect. The members replied in this term, so an earlier leader can no longer
-  /// give them the entry. The node steps down so that it does not reuse the indices in the same term.
+  /// and their quorums intersect. The members replied in this term, so an earlier leader can no
+  /// longer give them the entry. The node steps down so that it does not reuse the indices in the
+  /// same term.
   private mutating func discardIfUncommitted(_ index: LogIndex, absentFrom members: Set<UID>) {
     guard role.kind == .leader, index > server.log.commit, index <= server.log.last.index else {
       return

@@ -30,8 +30,8 @@ public struct RecoveredState: Sendable {
   public var lossRecord: LossRecord?
   /// A reason to start in the halted state, if recovery found one.
   public var halt: HaltReason?
-  /// An entry that is known to be committed. It is ignored unless the log contains it, because losing
-  /// the end of the log can bring back entries that had been truncated.
+  /// An entry that is known to be committed. It is ignored unless the log contains it, because
+  /// losing the end of the log can bring back entries that had been truncated.
   public var commitHint = LogPosition()
   /// The unreadable entries after the snapshot that may be configurations, which are then missing
   /// from `configurations`. Report them with `Event.entriesRepaired` once they can be read.

@@ -207,8 +207,8 @@ struct ServerState: ~Copyable {
     scheduleApply()
   }
 
-  /// Whether `scheduleApply` has entries to request. Between steps, this is true only after starting
-  /// with a commit hint.
+  /// Whether `scheduleApply` has entries to request. Between steps, this is true only after
+  /// starting with a commit hint.
   var hasEntriesToApply: Bool { applyingIndex < min(log.commit, log.durable) }
 
   /// Emits `Effect.apply` for entries that are both committed and locally durable.

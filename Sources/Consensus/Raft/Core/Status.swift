@@ -141,8 +141,8 @@ extension RaftCore {
   /// The number of members in the active configuration.
   package var memberCount: Int { server.configuration.members.count }
 
-  /// The unreadable entries that may be configurations. While there are any, the active configuration
-  /// may be out of date and the node does not campaign.
+  /// The unreadable entries that may be configurations. While there are any, the active
+  /// configuration may be out of date and the node does not campaign.
   public var unknownConfigurations: RangeSet<LogIndex> { server.log.unknownConfigurations }
 
   /// The last entry that is both committed and locally durable.

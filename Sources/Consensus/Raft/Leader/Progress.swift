@@ -107,8 +107,8 @@ struct Progress {
     return true
   }
 
-  /// Returns the last entry that the follower acknowledged before its current boot, if the hint in a
-  /// rejection proves that the entry is lost. Returns an entry at most once per boot.
+  /// Returns the last entry that the follower acknowledged before its current boot, if the hint in
+  /// a rejection proves that the entry is lost. Returns an entry at most once per boot.
   ///
   /// Acknowledgements from the current boot prove nothing, because a rejection can be delayed.
   mutating func takeLostEntry(hint: LogPosition) -> LogPosition? {

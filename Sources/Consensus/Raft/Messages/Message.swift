@@ -346,7 +346,8 @@ public struct RepairReply: Hashable, Sendable {
   public var first: LogIndex
   /// The sender's last compacted index. Entries up to this index exist only in its snapshots.
   public var compacted: LogIndex
-  /// The term of the sender's entry at `first`, even if that entry is corrupt, or 0 if there is none.
+  /// The term of the sender's entry at `first`, even if that entry is corrupt, or 0 if there is
+  /// none.
   public var term: Term
   /// Whether the sender may have lost entries, in which case a missing entry proves nothing.
   public var mayHaveLostEntries: Bool

@@ -48,8 +48,8 @@ package struct QuorumRecovery: Sendable {
     return isSuperseded ? "a corrupt snapshot is newer than the log" : nil
   }
 
-  /// The survivor's own entries that the new cluster will or may lack. The operator must accept this
-  /// loss before the caller creates the cluster.
+  /// The survivor's own entries that the new cluster will or may lack. The operator must accept
+  /// this loss before the caller creates the cluster.
   package var loss: Loss? {
     if openEndedLossReason != nil { return Loss(first: last.index + 1) }
     let terms = survivor.log.terms

@@ -19,8 +19,8 @@ package enum NodeReport: Sendable {
   /// A peer's incarnation differs from the configured one, for example after its disk was wiped.
   /// Its votes and acknowledgements are ignored until an operator replaces the member.
   case incarnationMismatch(NodeID, UID)
-  /// A follower restarted without an entry that it had acknowledged to this leader. `present` is its
-  /// last entry that may match the leader's log.
+  /// A follower restarted without an entry that it had acknowledged to this leader. `present` is
+  /// its last entry that may match the leader's log.
   case followerLostEntries(NodeID, acknowledged: LogPosition, present: LogPosition)
   /// A peer has shown that this node's data directory was rolled back to an earlier boot.
   case rolledBack(witness: NodeID)

@@ -75,8 +75,8 @@ extension Node {
     step(.entriesRepaired(slice))
   }
 
-  /// Sends the initial configuration if it is still active. Otherwise, the peer will receive a later
-  /// configuration with the log.
+  /// Sends the initial configuration if it is still active. Otherwise, the peer will receive a
+  /// later configuration with the log.
   mutating func sendInitialConfiguration(to peer: NodeID) {
     guard core.configurationIndex == 0, core.memberCount > 0 else { return }
     let entry = PayloadBatch(
@@ -85,7 +85,8 @@ extension Node {
     send(.repairReply(RepairReply(first: 0, compacted: 0)), [batch], to: peer)
   }
 
-  /// Stores the initial configuration as the snapshot at index 0, if this node was an initial member.
+  /// Stores the initial configuration as the snapshot at index 0, if this node was an initial
+  /// member.
   mutating func receiveInitialConfiguration(_ batches: [Batch]) {
     guard core.memberCount == 0, snapshots.newest == nil, let batch = batches.first,
       let entry = try? StoredBatch(batch, batch.header.indices).configurations().first,

@@ -251,8 +251,8 @@ extension Node {
     postponeRepair()
   }
 
-  /// Records why a peer did not supply the entry at `reply.first`. On a leader, the core deletes the
-  /// entry once a quorum is known not to have it.
+  /// Records why a peer did not supply the entry at `reply.first`. On a leader, the core deletes
+  /// the entry once a quorum is known not to have it.
   private mutating func recordFailure(
     _ reply: RepairReply, _ envelope: Envelope, from incarnation: UID, in fetch: inout RepairFetch
   ) {

@@ -55,8 +55,8 @@ package struct SnapshotFile: Sendable {
     return file.info
   }
 
-  /// Returns whether the named file is readable, is intact on disk and matches `info`, or `nil` if a
-  /// transient error such as `EMFILE` prevented the check.
+  /// Returns whether the named file is readable, is intact on disk and matches `info`, or `nil` if
+  /// a transient error such as `EMFILE` prevented the check.
   package static func isValid(
     _ info: SnapshotInfo, _ name: String, group: UID, in directory: any StorageDirectory
   ) -> Bool? {

@@ -45,8 +45,8 @@ package struct Hello: Hashable, Sendable {
   /// A node persists a term before sending messages in it. If the recipient's stored term is lower
   /// than this value, the recipient has therefore lost its hard state, including its vote.
   package var observedTerm: Term
-  /// Whether the recipient's handshake lacks a boot in which the sender has reached it. A reply with
-  /// this flag rejects the connection.
+  /// Whether the recipient's handshake lacks a boot in which the sender has reached it. A reply
+  /// with this flag rejects the connection.
   package var isRecipientRolledBack = false
   /// The sender's address, or an empty string. A recipient that has no address for the sender uses
   /// this one to connect back.

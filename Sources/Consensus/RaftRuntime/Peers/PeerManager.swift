@@ -116,8 +116,8 @@ extension PeerManager: PeerDelegate {
     if address.isProbe { return try validateProbeReply(hello) }
     try admit(hello)
     try addresses.validateIncarnation(of: hello.identity)
-    // A false report could halt a healthy node or keep it from voting. Accept reports, and the boots
-    // that they are based on, only from an address in the log or the options.
+    // A false report could halt a healthy node or keep it from voting. Accept reports, and the
+    // boots that they are based on, only from an address in the log or the options.
     if addresses.isConfigured(address) {
       registry.confirmBoot(of: hello)
       if let member, member.node.incarnation(of: address.id) != nil {

@@ -4,10 +4,10 @@ import LogIO
 /// Determines the index and term of each entry in a damaged segment whose end is not recorded.
 ///
 /// A member can fetch an entry from its peers if it knows the entry's index and term. They usually
-/// survive in the batch's entry table. If entire frames are missing, the terms can still be inferred
-/// when the entries on both sides of the gap have the same term. One leader created all entries of
-/// that term, so the entries in between have that term too, and the earlier entries are a prefix of
-/// that leader's log (Log Matching, Raft section 5.3).
+/// survive in the batch's entry table. If entire frames are missing, the terms can still be
+/// inferred when the entries on both sides of the gap have the same term. One leader created all
+/// entries of that term, so the entries in between have that term too, and the earlier entries are
+/// a prefix of that leader's log (Log Matching, Raft section 5.3).
 ///
 /// Invariant: `terms` describes the log as it was after some frame. Nothing is guessed.
 struct SegmentReconstruction {

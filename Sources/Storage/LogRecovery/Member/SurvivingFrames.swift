@@ -38,8 +38,8 @@ package struct SurvivingFrames {
       guard !bytes.span.isZero, let frame = try? Frame(decoding: bytes.span, seed: seed) else {
         continue
       }
-      // Frames are contiguous and occupy at least one page each. An ordinal that does not agree with
-      // the number of skipped pages comes from a misdirected write.
+      // Frames are contiguous and occupy at least one page each. An ordinal that does not agree
+      // with the number of skipped pages comes from a misdirected write.
       let skippedPages = (offset - end) / Layout.page
       let skippedFrames = Int(frame.ordinal) - Int(ordinal) - 1
       guard (min(skippedPages, 1)...skippedPages).contains(skippedFrames) else { continue }

@@ -252,15 +252,15 @@ extension RecoveryPlan {
     }
   }
 
-  /// Returns the steps that overwrite and sync the vote files one at a time, so that a crash tears at
-  /// most one. Both files must already be durable.
+  /// Returns the steps that overwrite and sync the vote files one at a time, so that a crash tears
+  /// at most one. Both files must already be durable.
   package static func overwriteVotes(with vote: VoteFile) -> [DiskStep] {
     let bytes = vote.encoded()
     return VoteFile.names.flatMap { [.write($0, bytes, at: 0), .sync($0)] }
   }
 
-  /// Returns the steps that replace the watermark file by rename, so that a crash cannot lose a valid
-  /// record in the old file.
+  /// Returns the steps that replace the watermark file by rename, so that a crash cannot lose a
+  /// valid record in the old file.
   package static func replaceWatermark(_ record: WatermarkRecord) -> [DiskStep] {
     let temporary = WatermarkRecord.temporaryName
     return newFile(temporary, record.encodedFile()) + [

@@ -24,8 +24,8 @@ extension RecoveryPlanner {
     }
     var record = segment.record
     let watermark = max(record.durableThrough, scan.durableOrdinal)
-    // Store the watermark in the manifest, because the watermark file may lag behind the segment and
-    // is not updated until the next write. Trailing sync markers need no such protection.
+    // Store the watermark in the manifest, because the watermark file may lag behind the segment
+    // and is not updated until the next write. Trailing sync markers need no such protection.
     let lastChange = scan.frames.prefix(Int(watermark)).lastIndex { $0.kind != .marker }
     record.durableThrough = max(record.durableThrough, lastChange.map { UInt32($0 + 1) } ?? 0)
     // The segment cannot be reused if it ends before the compaction point. A read error also rules

@@ -95,13 +95,14 @@ package struct DirectoryEvidence: Sendable {
     }
   }
 
-  /// Whether the directory belongs to a cluster member, as shown by a vote file or by the presence
-  /// of a snapshot.
+  /// Whether the directory belongs to a cluster member, as shown by a vote file, the watermark or
+  /// the presence of a snapshot.
   ///
   /// Recovery and repair check this so that a member never loses data without a loss record, even
   /// if the caller treats the directory as a standalone log.
   package var isClusterMember: Bool {
-    hasSnapshot || votes.contains { $0.file?.isClusterMember == true }
+    hasSnapshot || watermark.record?.memberCount ?? 0 > 0
+      || votes.contains { $0.file?.isClusterMember == true }
   }
   /// Whether the directory belongs to a cluster member or to a node that is still bootstrapping.
   package var belongsToNode: Bool {
@@ -121,8 +122,8 @@ package struct DirectoryEvidence: Sendable {
   ///
   /// Unlisted segments are included. If both manifest copies were replaced by older versions, the
   /// frames that reference the lost edits may all be in segments that those versions do not list.
-  /// While a writer is running, unlisted segments and vote files are ignored, because the writer may
-  /// have written them after the scan read the manifest.
+  /// While a writer is running, unlisted segments and vote files are ignored, because the writer
+  /// may have written them after the scan read the manifest.
   var highestReferencedEdit: UInt64 {
     var edits = segments.compactMap(\.scan?.manifestEdit) + [watermark.record?.manifestEdit ?? 0]
     if !isLive {
@@ -234,8 +235,8 @@ extension DirectoryEvidence {
       },
       manifests: [], votes: [],
       isLive: isLive)
-    // Read the watermark first, so that a running writer cannot advance it beyond the manifest edits
-    // and frames that this scan sees.
+    // Read the watermark first, so that a running writer cannot advance it beyond the manifest
+    // edits and frames that this scan sees.
     evidence.watermark = try WatermarkEvidence.read(in: directory)
     var manifest: ManifestCopy.CachedScan?
     for name in ManifestHeader.names {

@@ -103,9 +103,9 @@ public struct EngineOptions: Sendable {
   /// The time between a sync and the update of the watermark file. Must be positive. The default is
   /// 100 ms.
   ///
-  /// The watermark lets recovery detect that synced entries have disappeared from the end of the log.
-  /// Entries that were synced within this interval before a crash do not have that protection. Each
-  /// update costs one small write and one sync in the background.
+  /// The watermark lets recovery detect that synced entries have disappeared from the end of the
+  /// log. Entries that were synced within this interval before a crash do not have that protection.
+  /// Each update costs one small write and one sync in the background.
   public var watermarkInterval: Duration = .milliseconds(100)
   /// The space that each manifest file leaves for future edits, up to 16 MiB. The default is 32
   /// KiB.

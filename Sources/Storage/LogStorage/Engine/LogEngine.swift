@@ -526,8 +526,8 @@ package struct LogEngine: ~Copyable {
   /// The time at which the driver must poll the writer lane to start a timed sync, write a sync
   /// marker or update the watermark file.
   ///
-  /// The value is `nil` if none of these is scheduled, if a writer job is in flight, or if the log is
-  /// closed or poisoned.
+  /// The value is `nil` if none of these is scheduled, if a writer job is in flight, or if the log
+  /// is closed or poisoned.
   package var deadline: Duration? {
     guard poison == nil, case .idle = writer else { return nil }
     // Ignore the marker deadline unless the queue is empty, because no marker is written while

@@ -62,8 +62,8 @@ struct WatermarkWriter: ~Copyable {
 
   mutating func requestRewrite() { (deadline, isDue, needsRewrite) = (nil, true, true) }
 
-  /// Ends a write. The next one waits for a full interval if it became due in the meantime, so that a
-  /// slow device still has time for the other background jobs.
+  /// Ends a write. The next one waits for a full interval if it became due in the meantime, so that
+  /// a slow device still has time for the other background jobs.
   mutating func didWrite(now: Duration) {
     (durableGeneration, isFailing) = (record.generation, false)
     if isDue, !needsRewrite { (deadline, isDue) = (now + interval, false) }

@@ -86,8 +86,7 @@ extension LogEngine {
 
   /// Schedules writing the replacement for a corrupt segment. Only one replacement may be pending.
   ///
-  /// - Returns: `false` if the replacement does not fit in the remaining quota. In that case,
-  ///   nothing is scheduled.
+  /// - Returns: `false` if the log would exceed its quota even without the corrupt file.
   package mutating func writeReplacement(_ segment: RebuiltSegment, for corruptUID: UID) -> Bool {
     precondition(pendingReplacement == nil, "a segment replacement is already pending")
     // The corrupt file leaves the log. A log at its quota may be unable to compact until then.

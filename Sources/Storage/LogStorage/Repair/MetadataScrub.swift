@@ -20,7 +20,8 @@ package enum MetadataFile: Sendable, CaseIterable {
   package var lane: Lane { self == .watermark ? .background : .writer }
 }
 
-/// Verifies that a metadata file is intact and contains everything that the engine has synced to it.
+/// Verifies that a metadata file is intact and contains everything that the engine has synced to
+/// it.
 ///
 /// Run the scrub on the file's lane, so that it never reads a partial write. Other jobs may run
 /// first, so the file may be newer than it was when the scrub was created.

@@ -203,8 +203,8 @@ package struct SegmentScrub: Sendable {
     return terms.entries(of: peerBatches[i].batch, from: index, through: last)
   }
 
-  /// Combines the intact entries of a corrupt batch with entries from peers. The result is one batch,
-  /// so that a proposal is still replicated atomically.
+  /// Combines the intact entries of a corrupt batch with entries from peers. The result is one
+  /// batch, so that a proposal is still replicated atomically.
   ///
   /// Returns `nil` if an entry is unavailable or its checksum differs from the local entry table.
   private func reassemble(_ corrupt: StoredBatch, intact: [Entry]) -> StoredBatch? {

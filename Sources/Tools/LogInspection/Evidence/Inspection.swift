@@ -211,7 +211,7 @@ extension Inspection {
   /// Whether the directory belongs to a cluster node. The watermark file still shows this if the
   /// vote files and the snapshots are lost.
   var isNode: Bool {
-    !isDetached && (evidence.belongsToNode || evidence.watermark.record?.memberCount ?? 0 > 0)
+    !isDetached && evidence.belongsToNode
   }
 
   /// Whether the node has not finished bootstrapping or joining a cluster.
