@@ -126,6 +126,12 @@ package struct NodeRecovery: Sendable {
 
   private mutating func collectFindings() {
     findings = log.diagnosis.findings
+    if log.isRebuilt {
+      // These verdicts compare a file with the old manifest, and the rebuilt log keeps the file.
+      let kept = Set(log.sources.map(\.fileName))
+      let obsolete: [Verdict] = [.ambiguousTail, .dataAfterClose, .orphan, .unsealed]
+      findings.removeAll { kept.contains($0.file) && obsolete.contains($0.verdict) }
+    }
     findings += snapshots.corrupt.map {
       Finding(deciding: .snapshot(isMissing: false), file: $0.name.description, detail: $0.reason)
     }

@@ -26,6 +26,7 @@ final class NodeReporter: @unchecked Sendable {
   private let writeTimer: Timer
   private let applyTimer: Timer
   private var reportedIncarnations: Set<UID> = []
+  private var lastReadError: String?
   /// The roles that have been logged since the term or the leader last changed.
   private var reportedRoles: (term: Term, leader: NodeID?, roles: Set<RoleKind>) = (0, nil, [])
   /// The time at which to log the missing entries, or `nil` if the node is not waiting for any.
@@ -211,6 +212,8 @@ final class NodeReporter: @unchecked Sendable {
   }
 
   func entriesUnreadable(_ error: LogError) {
+    // The read is retried every second until the entries are repaired.
+    guard exchange(&lastReadError, with: error.message) != error.message else { return }
     logger.warning("cannot read committed entries", metadata: ["error": "\(error)"])
   }
 

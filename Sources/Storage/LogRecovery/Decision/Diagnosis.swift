@@ -96,7 +96,9 @@ package struct Diagnosis: Sendable {
     let conflict = facts.order == .conflict ? ["the manifest copies contradict each other"] : []
     let missingEdit =
       referencedEdit > latestEdit
-      ? ["another file references edit \(referencedEdit), which was found in neither copy"] : []
+      ? [
+        "another file references edit \(referencedEdit), which is in neither MANIFEST-0 nor MANIFEST-1"
+      ] : []
     let reported = copyToReport(first, second, latestEdit: latestEdit)
     let finding = Finding(
       deciding: .manifest(facts), file: ManifestHeader.names[reported],

@@ -35,7 +35,7 @@ package struct MemberLog: Sendable {
   /// The part of the active segment to save in `quarantine/`.
   private(set) var discardedTail: (file: String, offset: Int)?
   /// Whether `state` was rebuilt from the segment files.
-  private(set) var isRebuilt = false
+  package private(set) var isRebuilt = false
 
   private var evidence: DirectoryEvidence { diagnosis.evidence }
 

@@ -125,7 +125,7 @@ package struct SegmentReadRequest: Sendable {
       if result.isEmpty { throw error }
     }
     guard result.first?.indices.lowerBound == first else {
-      throw RecoveryError(.corrupt, "entry \(first) is missing from \(path)/\(record.fileName)")
+      throw RecoveryError(.corrupt, "entry \(first) cannot be read from \(path)/\(record.fileName)")
     }
     return result
   }
