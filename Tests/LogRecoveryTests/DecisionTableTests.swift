@@ -5,6 +5,10 @@ import Testing
 
 /// Every possible input to the recovery decision table.
 enum EvidenceCombinations {
+  private static let flagged: [Evidence] = [false, true].flatMap {
+    [.watermark(isNewerFormat: $0), .snapshot(isMissing: $0)]
+  }
+
   static let breaks: [BreakFacts] = BreakShape.allCases.flatMap { shape in
     LaterFrames.allCases.flatMap { later in
       BreakFacts.WatermarkPosition.allCases.flatMap { watermark in
@@ -49,7 +53,7 @@ enum EvidenceCombinations {
     + votes.map { .votes($0) } + [.missing(holdsEntries: true), .missing(holdsEntries: false)]
     + UnlistedFileKind.allCases.flatMap { file in
       [true, false].map { .unlisted(file, isLive: $0) }
-    } + [.unknownKind, .unusedSpace] + UnopenableFile.allCases.map { .unopenable($0) }
+    } + [.unknownKind, .unusedSpace] + UnopenableFile.allCases.map { .unopenable($0) } + flagged
 }
 
 extension BreakFacts {
@@ -373,14 +377,14 @@ struct DecisionPropertyTests {
     #expect(EvidenceCombinations.breaks.count == 8 * 3 * 2 * 2 * 3 * 2)
     #expect(EvidenceCombinations.manifests.count == 7 * 7 * 4 * 2 * 2)
     #expect(EvidenceCombinations.votes.count == 5 * 5 * 3)
-    #expect(EvidenceCombinations.all.count == 576 + 784 + 75 + 6 + 3 + 1 + 2 + 18 + 1 + 4 + 1)
+    #expect(EvidenceCombinations.all.count == 576 + 784 + 75 + 6 + 3 + 1 + 2 + 18 + 1 + 4 + 5)
     #expect(Set(EvidenceCombinations.all).count == EvidenceCombinations.all.count)
   }
 
   @Test func everyVerdictIsReachable() {
     let reached = Set(EvidenceCombinations.all.map(Verdict.decide))
     #expect(Set(Verdict.allCases).subtracting(reached) == [])
-    #expect(Verdict.allCases.map(\.rawValue).joined() == "ABCDEFGHIJKLMNOPQRSTUVWXYZ")
+    #expect(Verdict.allCases.map(\.rawValue).joined() == "ABCDEFGHIJKLMNOPQRSTUVWXYZAAABAC")
   }
 
   @Test func everyVerdictHasTitleAndAction() {
@@ -390,7 +394,8 @@ struct DecisionPropertyTests {
   }
 
   @Test func severityIsConsistentWithPreventsOpen() {
-    for verdict in Verdict.allCases {
+    // `preventsOpen` describes a standalone log, which has no snapshots.
+    for verdict in Set(Verdict.allCases).subtracting([.corruptSnapshot, .snapshotLost]) {
       if verdict.preventsOpen { #expect(verdict.severity >= .corrupt, "\(verdict)") }
       if verdict.severity >= .lost { #expect(verdict.preventsOpen, "\(verdict)") }
       // Only two `corrupt` verdicts let the log open. For `ambiguousTail`, recovery quarantines the

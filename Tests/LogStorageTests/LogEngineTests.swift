@@ -129,7 +129,7 @@ import Testing
     let due = fixture.engine.deadline
     let deadline = try #require(due)
     try fixture.runUntilIdle(at: deadline)
-    #expect(fixture.engine.deadline == nil)
+    #expect(fixture.engine.deadline == fixture.engine.options.watermarkInterval)
     let plan = try LogOpener.open(
       fixture.disk, options: fixture.engine.options, seed: 3, reporter: .silent)
     #expect(plan.opened.manifest.segments.count == 1)

@@ -17,7 +17,7 @@ import Testing
 
   @Test func failedRequestIsReportedAlthoughTheDurableTicketPassesIt() throws {
     let fixture = try EngineFixture {
-      $0.bytesMax = 200 << 10
+      $0.bytesMax = 330 << 10
       $0.compression = .none
     }
     var driver = SynchronousDriver(directory: fixture.disk, onFailure: .reportToEngine)

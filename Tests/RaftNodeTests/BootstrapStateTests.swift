@@ -206,18 +206,17 @@ import Testing
     try driver.run(&engine, untilDurable: ticket)
   }
 
-  /// The node refuses to open if its only snapshot is corrupt, because no other file records the
-  /// initial membership.
-  @Test mutating func openFailsWithoutValidSnapshot() throws {
+  /// If the only snapshot is corrupt, no file records the membership. The node starts without
+  /// members and waits for a peer to supply them.
+  @Test mutating func nodeWithoutValidSnapshotStartsWithoutMembers() throws {
     let (disk, group) = try makeMember()
     let file = try disk.open("snapshot-0-0", .update)
     try file.write(Bytes([0xFF]), at: 20)
-    let code = errorCode {
-      _ = try NodeOpener.open(1, disk, group: group, options: options, seed: 5, reporter: .silent)
-        .incarnation
-    }
-    #expect(code == .corrupt)
-    #expect(try disk.list().contains { $0.name == "snapshot-0-0" }, "the file must not be moved")
+    let status = try NodeOpener.open(
+      1, disk, group: group, options: options, seed: 5, reporter: .silent
+    ).start(applied: 0, seed: 6, at: .zero).status
+    #expect(status.halt == nil && status.configuration.configuration.members.isEmpty)
+    #expect((try? disk.open("quarantine/snapshot-0-0", .read)) != nil)
   }
 
   @Test mutating func snapshotFromNewerVersionIsUnsupported() throws {

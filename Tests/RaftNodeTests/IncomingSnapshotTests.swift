@@ -175,6 +175,8 @@ import Testing
     var builder = BatchBuilder(group: fixture.node.group, firstIndex: 1)
     builder.append(Bytes([UInt8](repeating: 1, count: 3 << 20)).span, kind: .data, term: 1)
     let batch = try Batch(builder.finish(.none).body)
+    // Let the node create its reserve first.
+    fixture.step(.deadline)
     fixture.disk.capacity = 5 << 20
     fixture.deliver(
       .append(

@@ -108,7 +108,9 @@ import Testing
     fixture.step(.scrub)
     #expect(
       fixture.corruptionReports.count == 1
-        && repairRequest == RepairRequest(first: first, last: first))
+        && repairRequest
+          == RepairRequest(first: first, last: first, acceptsPartialBatch: offset == 4096 + 130)
+    )
     try replyToRepair([try batch(first)])
     let names = try segments
     #expect(fixture.repairedFiles.count == 1 && !names.contains(corruptFile))
@@ -159,7 +161,7 @@ import Testing
     let first = try #require(SegmentName(active)?.firstIndex)
     try flipBit(active, at: 4096 + 130)
     fixture.step(.scrub)
-    #expect(repairRequest == RepairRequest(first: first, last: first))
+    #expect(repairRequest == RepairRequest(first: first, last: first, acceptsPartialBatch: true))
     try replyToRepair([try batch(first)])
     let names = try segments
     #expect(fixture.repairedFiles.count == 1 && !names.contains(active))
@@ -423,7 +425,7 @@ import Testing
       Issue.record("expected a repair reply")
       return
     }
-    #expect(reply == RepairReply(first: 3, compacted: 0))
+    #expect(reply == RepairReply(first: 3, compacted: 0, term: 1))
     fixture.deliver(.repair(RepairRequest(first: 21, last: 25)), from: peer, term: 1)
     #expect(fixture.sent.last == .repairReply(RepairReply(first: 21, compacted: 0)))
   }
@@ -449,6 +451,6 @@ import Testing
     let isSoleMember = fixture.node.isSoleMember
     #expect(!isSoleMember)
     fixture.deliver(.repair(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
-    #expect(fixture.sent.last == .repairReply(RepairReply(first: 3, compacted: 0)))
+    #expect(fixture.sent.last == .repairReply(RepairReply(first: 3, compacted: 0, term: 1)))
   }
 }

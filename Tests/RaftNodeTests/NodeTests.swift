@@ -231,7 +231,7 @@ import Testing
     if isReadable {
       try fixture.disk.open("snapshot-4-1", .update).write(Bytes([0xFF]), at: 30)
     } else {
-      fixture.disk.faults = [.failRead(call: fixture.disk.readCount + 1, errno: 5)]
+      fixture.disk.faults = [.unreadable(file: "snapshot-4-1", sector: 0)]
     }
     try fixture.reopen()
     #expect(fixture.node.lastPosition.index == 4 && fixture.node.status.halt == nil)

@@ -135,9 +135,9 @@ import Testing
     try await nodeTask
     try resetHardState(in: directory)
     let second = try Self.makeNode(Self.makeOptions(1, directory, peers))
-    let error = await #expect(throws: NodeError.self) { try await second.run() }
-    #expect(error?.code == .inconsistent)
-    #expect(error?.message.contains("entries of term 1") == true, "\(String(describing: error))")
+    let error = await #expect(throws: LogError.self) { try await second.run() }
+    #expect(error?.code == .corrupt)
+    #expect(error?.message.contains("had reached term 1") == true, "\(String(describing: error))")
     let late = await #expect(throws: ReplicatedLogError.self) {
       try await second.append([Bytes("late")])
     }
