@@ -191,7 +191,7 @@ extension DirectoryEvidence {
     static func isOptional(_ name: String) -> Bool {
       name == reserve || isPreallocated(name) || isTemporarySegment(name)
     }
-    static func isAuxiliaryFile(_ name: String) -> Bool {
+    package static func isAuxiliaryFile(_ name: String) -> Bool {
       name == lock || name == reserve || name == bootstrap || ManifestHeader.names.contains(name)
         || VoteFile.names.contains(name) || name == WatermarkRecord.fileName
     }

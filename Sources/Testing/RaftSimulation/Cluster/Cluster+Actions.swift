@@ -37,8 +37,11 @@ extension Cluster {
     case .wipe:
       wipeIfSafe(randomMember)
       return randomMember
-    case .corruptSector:
-      corruptIfSafe(randomMember, bits)
+    case .damage:
+      damageDisks(randomMember, bits)
+      return nil
+    case .scrub:
+      step(randomMember, .scrub)
       return randomMember
     case .clockJump:
       injectFault(randomMember, .clockJump, bits)
@@ -78,7 +81,7 @@ extension Cluster {
       let other = members[Int(bits % UInt64(members.count))]
       network.stall(member.id, other.id, until: time + bits % 500_000_000)
     case .heal: network.heal()
-    default: blackout(weakDirectory: bits & 1 == 0)
+    default: blackout(weakDirectory: bits & 1 == 0, withGarbage: bits & 2 == 0)
     }
   }
 
@@ -176,7 +179,7 @@ extension Cluster {
 
   /// Whether a node can lose data without destroying the last copy of a committed entry.
   ///
-  /// This requires that no node has lost data in this run or is still recovering from corruption.
+  /// This requires that no node was wiped in this run or is still recovering from damage.
   /// The latest configuration must have at least three voters and must not be joint. It must also
   /// be committed, because a voter whose addition is uncommitted may not have the entries yet.
   private var canTolerateDataLoss: Bool {
@@ -185,24 +188,13 @@ extension Cluster {
     else { return false }
     let configuration = status.configuration.configuration
     return configuration.members.count { configuration.isVoter($0.id) } >= 3
-      && members.allSatisfy { $0.stateBeforeLoss == nil && !$0.mayHaveLossRecord }
+      && members.allSatisfy { !$0.wasWiped && $0.damage == nil }
   }
 
   private func wipeIfSafe(_ member: SimulatedMember) {
+    members.forEach(clearDamageIfRecovered)
     guard canTolerateDataLoss else { return }
     wipe(member)
-    start(member, after: restartDelay())
-  }
-
-  /// If `canTolerateDataLoss` is true, corrupts a durable sector of a running member. Half of the
-  /// time, cuts the member's power first.
-  private func corruptIfSafe(_ member: SimulatedMember, _ bits: UInt64) {
-    guard canTolerateDataLoss, member.isUp else { return }
-    if bits >> 50 & 1 == 0 { cutPower(member, weakDirectory: false, withGarbage: false) }
-    if member.injectCorruption(bits) {
-      member.mayHaveLossRecord = true
-      member.wasCorrupted = true
-    }
     start(member, after: restartDelay())
   }
 

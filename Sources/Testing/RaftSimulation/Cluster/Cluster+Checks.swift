@@ -2,24 +2,16 @@ import LogFormat
 import LogStorage
 import Raft
 import RaftNode
+import SimulatedIO
 
-// Per-node checks and coverage tracking. The checks do not modify a node, but they can affect the
-// run: `checkMember` clears a member's corruption flags once the member has recovered, and no
-// further data loss is injected while those flags are set.
+// Per-node checks and coverage tracking. These never modify a node. They affect the run only by
+// clearing a member's damage, which allows further damage to be injected.
 extension Cluster {
   /// Validates the member's loss record and counts the coverage points reached by its last step.
   func checkMember(_ member: SimulatedMember) {
-    if member.mayHaveLossRecord {
-      if member.observation.lossRecord == nil, !member.observation.hasDurableLossRecord,
-        !member.hasCorruptSector
-      {
-        member.mayHaveLossRecord = false
-        member.wasCorrupted = false
-        if member.stateBeforeLoss != nil { report.reach(.lossRecordCleared) }
-      }
-    } else if let record = member.observation.lossRecord {
+    if let record = member.observation.lossRecord, !member.mayHaveLossRecord {
       oracle.recordViolation(
-        "node \(member.id) has a loss record without injected corruption: \(record)")
+        "node \(member.id) has an unjustified loss record: \(record)\(member.damageSummary)")
     }
     if member.startupLossRecord != nil, !member.observation.hasDurableLossRecord {
       oracle.recordViolation("node \(member.id) has a loss record in memory but no longer on disk")
@@ -29,6 +21,9 @@ extension Cluster {
     guard member.observation.configurationIndex != member.checkedConfigurationIndex else { return }
     member.checkedConfigurationIndex = member.observation.configurationIndex
     let configuration = member.node.status.configuration.configuration
+    if configuration.members.map(\.id).filter(configuration.isVoter) == [member.id] {
+      member.wasSoleVoter = true
+    }
     recordJointCoverage(configuration, of: member)
     for other in configuration.members {
       switch other.suffrage {
@@ -105,27 +100,14 @@ extension Cluster {
     } != .won
   }
 
-  /// Returns a running peer that has every entry in the log of `member`, if there is one.
-  ///
-  /// By the Log Matching property, it is enough that the peer's log starts no later and contains
-  /// the member's last entry.
-  func repairSource(for member: SimulatedMember) -> NodeID? {
-    let last = member.node.lastPosition
-    return member.node.status.configuration.configuration.members.first { configured in
-      let other = self.member(configured.id)
-      return other.id != member.id && other.isUp && other.incarnation == configured.incarnation
-        && other.node.firstIndex <= member.node.firstIndex
-        && other.node.engineTerms.term(at: last.index) == last.term && last.index > 0
-    }?.id
-  }
-
   /// Recovers a copy of the node's disk without the unsynced writes, and checks that the copy has
   /// everything that the node reports as durable.
   func checkDurableState(of member: SimulatedMember) {
-    guard !member.isHalted else { return }
+    clearDamageIfRecovered(member)
+    guard !member.isHalted, member.damage?.changes.isEmpty ?? true else { return }
     do {
       let opened = try NodeOpener.open(
-        member.id, member.diskAfterPowerLoss(), group: group, options: plan.options(of: member.id),
+        member.id, member.disk.afterPowerLoss(), group: group, options: plan.options(of: member.id),
         seed: UInt64(steps), reporter: .silent)
       let applied = opened.snapshotIndex
       let recovered = SimulatedMember.DurableLog(

@@ -1,10 +1,12 @@
 import LogFormat
+import LogIO
 import LogStorage
+import Raft
 import RaftNode
 import SimulatedIO
 
-// Shutdowns, crashes and restarts. After a restart, a node must recover all durable entries, have a
-// loss record, or refuse to open.
+// Shutdowns, crashes and restarts. After a restart, a node must recover all durable entries or have
+// a loss record that covers them.
 extension Cluster {
   func close(_ member: SimulatedMember) {
     member.isClosing = true
@@ -16,6 +18,7 @@ extension Cluster {
     report.reach(.closed)
     if lastElected?.member === member { lastElected = nil }
     kill(member)
+    if let scope = member.damageAtExit.take() { injectDamage(scope, into: member) }
     start(member, after: restartDelay())
   }
 
@@ -38,22 +41,29 @@ extension Cluster {
 
   /// Simulates a power loss, in which each unsynced write may or may not survive.
   ///
-  /// If `withGarbage` is set, unsynced sectors may also end up with arbitrary bytes. Recovery can
-  /// respond to such garbage by saving a loss record. To limit loss records to one node at a time,
-  /// `withGarbage` is ignored while any member has `mayHaveLossRecord` set.
+  /// If `withGarbage` is set, unsynced sectors may also end up with arbitrary bytes. Garbage can
+  /// cause a loss record, so it normally requires that the cluster can continue without this member.
   func cutPower(_ member: SimulatedMember, weakDirectory: Bool, withGarbage: Bool) {
+    if withGarbage { members.forEach(clearDamageIfRecovered) }
+    let isTolerated =
+      mayDamageQuorum || hasIntactQuorum(without: member) || member.configuration.members.count == 1
     oracle.recordStop(member.id)
     if member.isUp { member.stop() }
     trace(member, "powerLoss")
     let images = CrashImages(
       state: member.disk.state, directory: weakDirectory ? .weak : .ordered,
-      allowsGarbage: withGarbage && members.allSatisfy { !$0.mayHaveLossRecord }, exhaustiveMax: 3)
-    let image = images.randomImage(using: &random)
+      allowsGarbage: withGarbage && isTolerated, exhaustiveMax: 3)
+    var image = images.randomImage(using: &random)
+    for _ in 0..<3 where withGarbage && !image.hasGarbage {
+      image = images.randomImage(using: &random)
+    }
     clearDiskFaults(of: member)
     report.count(.powerLoss, sectorsLost(member.disk.state, image))
     if image.hasGarbage {
       report.count(.garbage)
-      member.mayHaveLossRecord = true
+      var damage = member.damage ?? DamageAssessment()
+      damage.loss = max(damage.loss, .tail)
+      member.damage = damage
     }
     member.disk = SimulatedDisk(image.state)
   }
@@ -82,11 +92,23 @@ extension Cluster {
   }
 
   /// Cuts the power to all running nodes at once and schedules their restarts.
-  func blackout(weakDirectory: Bool) {
-    for member in members where member.isUp {
-      cutPower(member, weakDirectory: weakDirectory, withGarbage: false)
-      start(member, after: restartDelay())
+  ///
+  /// Garbage appears only in unsynced sectors. If `withGarbage` is set, the leader therefore first
+  /// receives a proposal, and the power fails when two followers are about to sync.
+  func blackout(weakDirectory: Bool, withGarbage: Bool) {
+    if withGarbage, let leader {
+      propose(to: leader, count: 1, bytes: 3000)
+      func isSyncing(_ member: SimulatedMember) -> Bool {
+        if case .sync? = member.lanes.nextStep(.writer) { member !== leader } else { false }
+      }
+      let end = time + 20_000_000
+      while nextTime ?? .max < end, members.count(where: isSyncing) < 2 { processNextEvent() }
     }
+    let garbageCount = report.faultCounts[.garbage] ?? 0
+    for member in members {
+      crash(member) { cutPower($0, weakDirectory: weakDirectory, withGarbage: withGarbage) }
+    }
+    if report.faultCounts[.garbage] ?? 0 > garbageCount + 1 { report.reach(.garbageOnSeveralNodes) }
   }
 
   // MARK: Restart
@@ -98,35 +120,46 @@ extension Cluster {
   }
 
   /// Handles a node that restarted without some durable entries. This is a violation unless
-  /// corruption was injected and the node has a loss record.
+  /// its disk was damaged and it has a loss record that covers the entries.
   func handleEntryLoss(_ member: SimulatedMember, _ loss: String) {
-    guard member.node.lossRecord != nil, member.wasCorrupted else {
-      let record = member.node.lossRecord.map { "\($0)" } ?? "none"
-      let cause = member.wasCorrupted ? "corruption injected" : "no corruption injected"
-      return oracle.recordViolation("node \(member.id): \(loss) (\(cause), loss record: \(record))")
+    let (log, record) = (member.lastDurable, member.node.lossRecord)
+    let last = LogPosition(term: log.terms.term(at: log.durableIndex) ?? 0, index: log.durableIndex)
+    guard member.damage?.changes.isEmpty == false,
+      record?.covers(LossRecord(term: last.term, upperBound: last)) == true
+    else {
+      return oracle.recordViolation(
+        "node \(member.id): \(loss), with loss record \(record.map { "\($0)" } ?? "none")"
+          + member.damageSummary)
     }
     report.reach(.durableEntriesLost)
     member.recordDataLoss()
   }
 
-  /// Replaces the disk of a node that failed to start, or records a violation if no corruption was
-  /// injected.
-  func handleFailedStart(_ reason: String, _ member: SimulatedMember) {
-    guard member.wasCorrupted else {
-      return oracle.recordViolation("node \(member.id) failed to open: \(reason)")
+  /// Checks that a new loss record has an upper bound if the disk provided one. A record without a
+  /// bound keeps the node from voting.
+  func checkLossRecordBound(of member: SimulatedMember, recoveredFrom disk: DiskState) {
+    guard let record = member.node.lossRecord else { return }
+    report.reach(record.upperBound == nil ? .startedWithLossRecord : .startedWithBoundedLossRecord)
+    guard record.upperBound == nil, member.damage?.loss == .tail,
+      disk.votes.allSatisfy({ $0.lossRecord == nil }), disk.hasBoundedTail
+    else { return }
+    oracle.recordViolation(
+      "node \(member.id) has an unbounded loss record for a bounded loss\(member.damageSummary)")
+  }
+
+  /// Simulates an operator who replaces a node that has lost both copies of its hard state. The
+  /// node must refuse to open, unless a stale copy makes the loss undetectable.
+  func replaceAfterHardStateLoss(_ member: SimulatedMember) {
+    if member.disk.state.votes.isEmpty {
+      let opened = try? NodeOpener.open(
+        member.id, member.disk, group: group, options: plan.options(of: member.id),
+        seed: random.next(), reporter: .silent)
+      if opened?.incarnation == member.incarnation {
+        oracle.recordViolation(
+          "node \(member.id) opened without its hard state\(member.damageSummary)")
+      }
     }
-    recordDetectedCorruption(on: member)
-    replaceDisk(member)
-  }
-
-  func recordDetectedCorruption(on member: SimulatedMember) {
-    if member.markCorruptionDetected() { report.count(.corruptSector) }
-  }
-
-  /// Simulates an operator who replaces a corrupt disk and restarts the node.
-  func replaceDisk(_ member: SimulatedMember) {
     report.reach(.diskReplaced)
-    member.mayHaveLossRecord = false
     wipe(member)
     start(member, after: 1_000_000)
   }

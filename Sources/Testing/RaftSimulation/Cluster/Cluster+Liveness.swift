@@ -9,8 +9,8 @@ extension Cluster {
   /// Removes the faults from at least a quorum and checks that the cluster becomes available.
   ///
   /// Within three simulated minutes, the cluster must elect a leader, commit a proposal and apply
-  /// it on every healthy member. If data loss prevents an election, the run is counted in the
-  /// report but does not fail.
+  /// it on every healthy member. A scrub must then leave no corruption. If the injected damage
+  /// exceeds the recovery guarantees, the run is counted in the report but does not fail.
   func converge() {
     faultsEnabled = false
     network.heal()
@@ -26,11 +26,13 @@ extension Cluster {
     }
     if plan.hasFaultyMinority {
       advance(to: time + 1_000_000, stepsMax: .max)
+      members.forEach(clearDamageIfRecovered)
       makeMinorityFaulty()
     }
-    for round in 0..<60 {
+    for round in 0..<60 where !needsOperator {
       advance(to: time + 2_000_000_000, stepsMax: .max)
       guard oracle.violation == nil else { return }
+      if round >= 10, isBlockedByDataLoss { break }
       injectFaultsIntoFlakyMembers()
       guard let leader else { continue }
       // An explicit joint configuration ends only on request.
@@ -45,7 +47,9 @@ extension Cluster {
       let targetIndex = leader.node.lastPosition.index
       advance(to: time + 1_000_000_000, stepsMax: .max)
       guard oracle.violation == nil else { return }
-      if hasConverged(leader, through: targetIndex) { return }
+      if hasConverged(leader, through: targetIndex) {
+        return checkScrubRepairsDamage(in: leader.configuration)
+      }
     }
     if isBlockedByDataLoss {
       report.blockedByDataLoss += 1
@@ -67,7 +71,7 @@ extension Cluster {
     let healthy = configuration.members.map(\.id).filter { id in
       configuration.members.contains {
         $0.id == id && $0.incarnation == member(id).incarnation && member(id).isUp
-          && !member(id).mayHaveLossRecord
+          && member(id).damage == nil
       }
     }
     guard healthy.allSatisfy({ member($0).node.configurationIndex == latestConfiguration.index })
@@ -134,23 +138,26 @@ extension Cluster {
     guard configuration.isVoter(leader.id), configuration.joint == nil, status.commit >= index,
       leader.stateMachine.applied >= index
     else { return false }
-    let healthy = members.filter { member in
-      member.permanentFault == nil
-        && configuration.members.contains {
-          $0.id == member.id && $0.incarnation == member.incarnation
-        }
-    }
-    return healthy.allSatisfy {
+    return availableMembers(of: configuration).allSatisfy {
       $0.isUp && $0.hasServedRead && $0.stateMachine.applied == leader.stateMachine.applied
         && $0.stateMachine.chainHash == leader.stateMachine.chainHash
         && (plan.hasFaultyMinority || $0.node.lossRecord == nil)
     } && members.allSatisfy { $0.pendingRequests.isEmpty || $0.permanentFault == .flaky }
   }
 
-  /// Whether winning an election would require a vote from a node that was wiped or has a loss
-  /// record.
+  /// Whether an entry is irreplaceable, or wiped disks and lost data prevent an election.
+  ///
+  /// This can rely on the nodes' loss records, because each was checked against the damage.
   private var isBlockedByDataLoss: Bool {
-    !hasElectableNode(ignoringDataLoss: false) && hasElectableNode(ignoringDataLoss: true)
+    if needsOperator { return true }
+    let current = (leader?.configuration).map(availableMembers) ?? members
+    if current.contains(where: hasIrreplaceableEntry) { return true }
+    // A node that has lost data may also have lost the configuration that made it a voter.
+    let mayHaveLostConfiguration = members.contains {
+      $0.damage?.loss == .log || ($0.durableLog.lossRecord != nil && !$0.statesBeforeLoss.isEmpty)
+    }
+    return !hasElectableNode(ignoringDataLoss: false)
+      && (hasElectableNode(ignoringDataLoss: true) || mayHaveLostConfiguration)
   }
 
   /// Returns whether some voter could win an election (Raft paper, section 5.4.1). A voter can win
@@ -171,7 +178,11 @@ extension Cluster {
         let incarnationMatches = configuration.members.contains {
           $0.id == id && $0.incarnation == member.incarnation
         }
-        return (ignoringDataLoss || incarnationMatches && member.node.lossRecord == nil)
+        let mayVote =
+          member.node.lossRecord.map { record in
+            member !== candidate && record.upperBound.map { $0 <= status.last } == true
+          } ?? true
+        return (ignoringDataLoss || incarnationMatches && mayVote)
           && member.status.last <= status.last
       }
       return configuration.isVoter(candidate.id) && wouldVote(candidate.id)
@@ -188,7 +199,7 @@ extension Cluster {
         return "\(other.id) \(other.suffrage)\(incarnationMatches ? "" : " (old incarnation)")"
       }
       return
-        "\(member.id)\(member.stateBeforeLoss == nil ? "" : " (lost data)"): \(status.role) "
+        "\(member.id)\(member.damageSummary): \(status.role) "
         + "term \(status.hardState.term) commit \(status.commit) last \(status.last) "
         + "durable \(status.durable) applied \(status.applied)/\(member.stateMachine.applied) "
         + "compacted \(status.compacted) pending \(member.pendingRequests.count) "

@@ -26,7 +26,6 @@ final class Cluster {
     case captured(NodeID, Int, LogIndex, Bytes)
     case start(NodeID, Int)
     case exit(NodeID, Int)
-    case replaceDisk(NodeID, Int)
     case freeDisk(NodeID, Int)
   }
 
@@ -42,6 +41,8 @@ final class Cluster {
   var random: SplitMix64
   /// Whether faults are injected cluster-wide. This becomes `false` in the liveness phase.
   var faultsEnabled = true
+  /// Whether a node has stopped because it lost data that no peer can supply. This ends the run.
+  var needsOperator = false
   private(set) var steps = 0
   private(set) var traceHash: UInt64 = 0
   private var effects: [NodeEffect] = []
@@ -61,6 +62,7 @@ final class Cluster {
     for i in 0..<plan.nodes + plan.standbyNodes {
       members.append(SimulatedMember(NodeID(i + 1), clockRate: plan.clockRates[i]))
     }
+    members[0].wasSoleVoter = plan.nodes == 1
     bootstrap()
     for member in members { start(member) }
   }
@@ -115,9 +117,12 @@ final class Cluster {
 
   /// Recovers a stopped node from its disk and checks that its durable state survived.
   func start(_ member: SimulatedMember) {
-    guard !member.isUp, member.permanentFault != .down, !maybeInterruptRecovery(of: member) else {
-      return
+    guard !member.isUp, member.permanentFault != .down else { return }
+    if member.damage?.hasLostHardState(in: member.disk.state) == true {
+      return replaceAfterHardStateLoss(member)
     }
+    guard !maybeInterruptRecovery(of: member) else { return }
+    let diskBeforeRecovery = member.disk.state
     do {
       let opened = try NodeOpener.open(
         member.id, member.disk, group: group, options: plan.options(of: member.id),
@@ -129,14 +134,13 @@ final class Cluster {
         member.stateMachine = try SimulatedStateMachine(snapshot.stateReader)
         oracle.checkRestored(member.stateMachine, by: member.id)
       }
-      let hasCorruptSnapshot = !opened.corruptSnapshots.isEmpty
-      if hasCorruptSnapshot { report.reach(.corruptSnapshotSkipped) }
+      if !opened.corruptSnapshots.isEmpty { report.reach(.corruptSnapshotSkipped) }
       let node = opened.start(
         applied: member.stateMachine.applied, seed: random.next(), at: member.localTime(time))
       member.start(node)
-      if member.node.lossRecord != nil { report.reach(.startedWithLossRecord) }
+      checkLossRecordBound(of: member, recoveredFrom: diskBeforeRecovery)
       if let reason = member.status.halt {
-        return handleFailedStart("halted at startup: \(reason)", member)
+        return handleFatalCorruption("halted at startup: \(reason)", member)
       }
       if let loss = member.lastDurable.hardStateLoss(in: member.durableLog) {
         oracle.recordViolation("node \(member.id): \(loss)")
@@ -145,9 +149,6 @@ final class Cluster {
         handleEntryLoss(member, loss)
       }
       report.starts += 1
-      if hasCorruptSnapshot || member.node.lossRecord != nil {
-        recordDetectedCorruption(on: member)
-      }
       // Tell the node the highest term that its peers have seen from it, so that the node can
       // detect a loss of its hard state.
       scheduleEvent(member, .peerObservedTerm(member.termSeenByPeers), after: 1_000_000)
@@ -155,9 +156,10 @@ final class Cluster {
       finishStep(member)
     } catch {
       guard Self.indicatesDataLoss(error) else {
-        return oracle.recordViolation("node \(member.id) failed to open: \(error)")
+        return oracle.recordViolation(
+          "node \(member.id) failed to open: \(error)\(member.damageSummary)")
       }
-      handleFailedStart("\(error)", member)
+      handleFatalCorruption("failed to open: \(error)", member)
     }
   }
 
@@ -189,8 +191,6 @@ final class Cluster {
     case .freeDisk(let id, let boot):
       if let member = runningMember(id, boot) { freeDisk(of: member) }
     case .exit(let id, let boot): if let member = runningMember(id, boot) { handleExit(member) }
-    case .replaceDisk(let id, let boot):
-      if let member = runningMember(id, boot) { replaceDisk(member) }
     case .timer(let id, let generation):
       let member = member(id)
       guard member.isUp, member.timerGeneration == generation,
@@ -260,7 +260,9 @@ final class Cluster {
 
   /// Checks invariants, executes the step's effects and rearms the node's timer.
   private func finishStep(_ member: SimulatedMember) {
+    let hadLossRecord = member.observation.lossRecord != nil
     member.updateObservation()
+    if hadLossRecord, member.observation.lossRecord == nil { report.reach(.lossRecordCleared) }
     // Effects do not step the node recursively. Their results are scheduled as events, even if they
     // are available immediately. The exception is a failed snapshot restore, which is reported to
     // the node at once.
@@ -269,6 +271,7 @@ final class Cluster {
     oracle.check(member, in: self)
     beliefs.check(member, stepEffects)
     checkMember(member)
+    if steps % 64 == 0 { member.rememberDisk() }
     if steps % 500 == 0 { checkDurableState(of: member) }
     for effect in stepEffects { execute(effect, of: member) }
     // A storage warning only repeats the result of a disk job, so the trace hash leaves it out.
@@ -329,7 +332,6 @@ final class Cluster {
         result = .success(try source.read(bytesMax: bytesMax, in: member.disk))
       } catch {
         result = .failure(error)
-        member.hasReadCorruption = member.hasReadCorruption || member.hasCorruptSector
       }
       if !source.isInMemory { report.reach(.replicatedFromDisk) }
       scheduleEvent(member, .fetched(fetch, result), after: 20_000 + random.next() % 2_000_000)
@@ -345,10 +347,7 @@ final class Cluster {
       scheduleEvent(
         member, .segmentVerified(segment.info.uid, result),
         after: 100_000 + random.next() % 5_000_000)
-    case .report(.corrupt):
-      report.reach(.corruptionDetected)
-      member.hasReadCorruption = member.hasReadCorruption || member.hasCorruptSector
-      recordDetectedCorruption(on: member)
+    case .report(.corrupt): report.reach(.corruptionDetected)
     case .report(.repaired): report.reach(.segmentRepaired)
     case .resolve(let id, let outcome): resolve(id, outcome, member)
     case .readReady(let id, let index):
@@ -414,18 +413,8 @@ final class Cluster {
     guard reason.isCausedByDisk else {
       return oracle.recordViolation("node \(member.id) halted: \(reason)")
     }
-    if member.hasReadCorruption, member.disk.failureCount == 0 {
-      if let other = repairSource(for: member) {
-        oracle.recordViolation(
-          "node \(member.id) halted instead of repairing from node \(other): \(reason)")
-      }
-      recordDetectedCorruption(on: member)
-      queue.add(.replaceDisk(member.id, member.boot), at: time + 1000)
-      return
-    }
     guard member.disk.failureCount > 0 else {
-      return oracle.recordViolation(
-        "node \(member.id) halted without an injected disk fault: \(reason)")
+      return handleFatalCorruption("halted without an injected I/O error: \(reason)", member)
     }
     let disk = member.disk
     if disk.failedSyncs > 0 {
@@ -482,7 +471,6 @@ final class Cluster {
     do throws(LogError) {
       batches = try source.read(bytesMax: 64 << 10, in: member.disk)
     } catch {
-      member.hasReadCorruption = member.hasReadCorruption || member.hasCorruptSector
       step(member, .entryUnreadable(first, isRequired: true))
       // Nothing was applied. Retry once the node has had time to repair the entries.
       member.isApplying = true

@@ -6,14 +6,15 @@ import LogFormat
 /// failing run can therefore be shrunk by removing actions.
 package struct ClusterAction: Hashable, Sendable {
   package enum Kind: String, Hashable, Sendable, CaseIterable {
-    case propose, read, changeMembers, transferLeadership, snapshot
+    case propose, read, changeMembers, transferLeadership, snapshot, scrub
     case partition, isolate, stallLink, heal, pause, crash, powerLoss, wipe, clockJump, slowDisk,
       failWrite
-    case failSync, corruptSector, close, fillDisk, failRead, shortWrite, blackout
+    case failSync, damage, close, fillDisk, failRead, shortWrite, blackout
 
     var isFault: Bool {
       switch self {
-      case .propose, .read, .changeMembers, .transferLeadership, .snapshot, .heal, .close: false
+      case .propose, .read, .changeMembers, .transferLeadership, .snapshot, .scrub, .heal, .close:
+        false
       default: true
       }
     }
@@ -44,7 +45,8 @@ package struct ClusterAction: Hashable, Sendable {
       case .heal: 20
       case .partition, .isolate, .stallLink, .pause: 10
       case .crash, .powerLoss: 8
-      case .corruptSector: 4
+      case .damage: 12
+      case .scrub: 2
       case .wipe, .failWrite, .failSync, .close, .failRead, .shortWrite: 2
       case .blackout: 1
       case .fillDisk: 4

@@ -42,7 +42,7 @@ package struct ClusterExplorer {
     var random = SplitMix64(seed: actionSeed)
     let cluster = Cluster(plan, seed: clusterSeed, observer: observer)
     var actions: [ClusterAction] = []
-    while cluster.steps < steps, cluster.oracle.violation == nil {
+    while cluster.steps < steps, cluster.oracle.violation == nil, !cluster.needsOperator {
       let action = ClusterAction(plan, after: actions.last?.time ?? 0, &random)
       actions.append(action)
       cluster.advance(to: action.time, stepsMax: steps)
@@ -56,6 +56,7 @@ package struct ClusterExplorer {
     let cluster = Cluster(plan, seed: clusterSeed)
     var actionLog: [String] = []
     for action in actions where cluster.oracle.violation == nil && cluster.steps < steps {
+      if cluster.needsOperator { break }
       cluster.advance(to: action.time, stepsMax: steps)
       let member = cluster.perform(action)
       let target = member.map { " node \($0.id)" } ?? ""

@@ -146,6 +146,9 @@ struct ClusterOracle {
     let (index, commit) = (member.observation.configurationIndex, member.observation.commit)
     if index <= commit { configurationCommit = max(configurationCommit, index) }
     if commit >= configurationCommit, index < configurationCommit {
+      // A damaged node may be unable to read the entry. It must not campaign until it can.
+      let isPassive = [.follower, .halted].contains(member.observation.role)
+      if isPassive, member.damage != nil, member.node.hasUnknownConfiguration { return }
       recordViolation(
         "node \(member.id) uses the configuration at index \(index), "
           + "but has committed a newer one at index \(configurationCommit)")
@@ -336,7 +339,8 @@ extension SimulatedMember {
   /// acknowledged the entry to that leader.
   func countsTowardQuorum(_ index: LogIndex, term: Term, leaderTerm: Term) -> Bool {
     if durableLog.contains(index, term: term) { return true }
-    guard let stateBeforeLoss, leaderTerm <= stateBeforeLoss.hardState.term else { return false }
-    return stateBeforeLoss.contains(index, term: term)
+    return statesBeforeLoss.contains {
+      leaderTerm <= $0.hardState.term && $0.contains(index, term: term)
+    }
   }
 }

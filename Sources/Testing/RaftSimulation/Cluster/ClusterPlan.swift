@@ -28,7 +28,13 @@ package enum ClusterFault: String, Sendable, CaseIterable {
   case shortWrite = "short writes"
   case interruptedRecovery = "interrupted recoveries"
   case fullDisk = "disk-full errors"
-  case corruptSector = "corrupt sectors detected"
+  case bitFlip = "bits flipped on disk"
+  case garbageBlock = "blocks overwritten with garbage"
+  case zeroedData = "blocks, tails and files zeroed"
+  case staleData = "stale blocks and files"
+  case misdirectedBlock = "misdirected blocks"
+  case truncatedFile = "files truncated"
+  case deletedFile = "files deleted"
 }
 
 /// The cluster size, node options and fault rates derived from a seed.
@@ -63,6 +69,9 @@ package struct ClusterPlan: Sendable {
   let silencesLeaders: Bool
   /// Whether nodes may crash during recovery.
   let interruptsRecovery: Bool
+  /// The step from which damage may cause data loss on a quorum or destroy all copies of an entry,
+  /// if any. The cluster must then remain safe, but may need an operator, so this starts late.
+  let quorumDamageStep: Int?
   /// Every node takes a snapshot when its applied index is a multiple of this value. Zero disables
   /// these snapshots.
   let snapshotEvery: UInt64
@@ -74,6 +83,12 @@ package struct ClusterPlan: Sendable {
     options.engine = StorageExplorer.tinyOptions(&random)
     options.engine.syncMode = .always
     options.engine.entryBytesMax = 6 << 10
+    if random.next() % 4 == 0 {
+      // Leave room for intact frames on both sides of a damaged one.
+      (options.engine.segmentBytes, options.engine.initialSegmentBytes) = (64 << 10, 64 << 10)
+    }
+    // Segments hold only a few frames, so the watermark needs a short interval to keep up with them.
+    options.engine.watermarkInterval = .milliseconds([2, 20, 100][Int(random.next() % 3)])
     options.raft = Self.randomRaftOptions(&random)
     options.snapshots = Self.randomSnapshotPolicy(&random)
     silencesLeaders = random.next() % 8 == 0
@@ -102,6 +117,7 @@ package struct ClusterPlan: Sendable {
     actionInterval = [2000, 8000, 20_000][Int(random.next() % 3)]
     hasFaultyMinority = random.next() % 3 == 0
     interruptsRecovery = random.next() % 2 == 0
+    quorumDamageStep = random.next() % 3 == 0 ? 3000 + Int(random.next() % 2000) : nil
     snapshotEvery = random.next() % 2 == 0 ? 0 : 5 + random.next() % 40
     options.scrubCycle = [nil, .seconds(1), .seconds(60)][Int(random.next() % 3)]
     options.segmentTransferBytesMin = [0, 20_000, .max][Int(random.next() % 3)]
@@ -164,6 +180,7 @@ package struct ClusterPlan: Sendable {
       + "delays up to \(delayMax) us; clock rates \(clockRates); "
       + "\(electionOptionBits == nil ? "" : "mixed pre-vote and check-quorum settings; ")"
       + "\(interruptsRecovery ? "crashes during recovery; " : "")"
+      + "\(quorumDamageStep == nil ? "" : "damage to a quorum; ")"
       + "\(silencesLeaders ? "new leaders silenced; " : "")"
       + "\(hasFaultyMinority ? "permanently faulty minority; " : "")action weights: "
       + actions.joined(separator: ", ")

@@ -25,14 +25,25 @@ package enum CoveragePoint: String, Sendable, CaseIterable {
   case joined = "joining member promoted"
   case standbyJoined = "standby node became a voter"
   case wipedJoined = "wiped node rejoined as a voter"
-  case startedWithLossRecord = "node started with a loss record"
+  case startedWithLossRecord = "node started with an unbounded loss record"
+  case startedWithBoundedLossRecord = "node started with a bounded loss record"
+  case damagedWhileRunning = "running node damaged"
+  case damagedWhileStopped = "stopped node damaged"
+  case damagedAfterClose = "node damaged after a clean shutdown"
+  case damagedAgain = "recovered node damaged again"
+  case bothManifestsDamaged = "both manifests damaged"
+  case uncommittedEntryDestroyed = "uncommitted entry destroyed"
+  case entriesDestroyedEverywhere = "entries destroyed on every member"
+  case garbageOnSeveralNodes = "blackout left garbage on several nodes"
+  case recoveredFromDamage = "node recovered from damage"
+  case stoppedByCorruption = "node stopped by irreparable corruption"
   case durableEntriesLost = "durable entries lost to corruption"
   case lossRecordCleared = "loss record cleared"
   case corruptionDetected = "corruption detected by a running node"
   case segmentRepaired = "corrupt segment repaired"
   case repairEntriesSent = "entries sent to repair a peer"
   case snapshotForLostEntries = "snapshot requested to replace lost entries"
-  case diskReplaced = "corrupt disk replaced"
+  case diskReplaced = "node replaced after losing its hard state"
   case fullDisk = "node waited for disk space"
   case survivedFullDisk = "node survived a full disk"
   case closed = "clean shutdown"
@@ -58,7 +69,7 @@ package struct ClusterReport: Sendable {
   package var acknowledgements = 0
   /// The number of completed membership changes and leadership transfers.
   package var changes = 0
-  /// The number of runs in which data loss prevented an election. Such a cluster needs an operator.
+  /// The number of runs in which data loss exceeded the recovery guarantees.
   package var blockedByDataLoss = 0
   package private(set) var faultCounts: [ClusterFault: Int] = [:]
   package private(set) var coverage: [CoveragePoint: Int] = [:]

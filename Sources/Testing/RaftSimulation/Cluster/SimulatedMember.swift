@@ -26,17 +26,24 @@ final class SimulatedMember {
   private(set) var boot = 0
   /// The durable state when the process last stopped.
   private(set) var lastDurable = DurableLog()
-  /// The durable state before the first data loss. A leader may have legitimately counted these
+  /// The durable state before each data loss. A leader may have legitimately counted these
   /// entries toward a quorum.
-  private(set) var stateBeforeLoss: DurableLog?
+  private(set) var statesBeforeLoss: [DurableLog] = []
+  /// The configuration when the process last stopped.
+  private var lastConfiguration = Configuration()
   var isHalted = false
   /// Whether a clean shutdown is in progress.
   var isClosing = false
-  /// Whether a durable sector was corrupted and the node has not yet fully recovered.
-  var wasCorrupted = false
-  private var corruptSector: CorruptSector?
-  /// Whether the node has encountered the corrupt sector during this boot.
-  var hasReadCorruption = false
+  /// The injected damage from which the node has not fully recovered.
+  var damage: DamageAssessment?
+  /// The boot during or after which the disk was last damaged.
+  var damagedBoot: Int?
+  /// The damage to inject when the clean shutdown in progress has finished.
+  var damageAtExit: Cluster.DamageScope?
+  /// Recent states of the disk, which supply the contents of stale blocks and files.
+  private(set) var earlierDisks: [DiskState] = []
+  /// Whether the node has ever been the only voter in its configuration.
+  var wasSoleVoter = false
   /// Whether the disk has ever been replaced.
   private(set) var wasWiped = false
   /// The nodes that were joining members in one of this node's configurations, and whose promotion
@@ -46,9 +53,6 @@ final class SimulatedMember {
   var jointTerm: Term?
   /// The file ID and end offset of the last chunk sent to each peer.
   var sentFiles: [NodeID: (uid: UID, end: Int)] = [:]
-  /// Whether the node is allowed to have a loss record, because the simulator corrupted a sector or
-  /// a power loss left garbage on the disk. Cleared once the node has fully recovered.
-  var mayHaveLossRecord = false
   /// The fault that persists through the liveness phase, if any.
   var permanentFault: PermanentFault?
   /// Whether a read has completed since the liveness check last reset this flag.
@@ -72,15 +76,6 @@ final class SimulatedMember {
   /// The clock speed in thousandths, where 1000 means no drift.
   let clockRate: UInt64
   private var clockOffset: UInt64 = 0
-
-  private struct CorruptSector {
-    var fileName: String
-    var range: Range<Int>
-    var bytes: [UInt8]
-    /// The contents before the corruption.
-    var original: [UInt8]
-    var wasDetected = false
-  }
 
   static let emptyLog = (
     last: LogPosition(), terms: TermTable(firstIndex: 1, previousTerm: 0), durable: LogIndex(0)
@@ -124,6 +119,9 @@ final class SimulatedMember {
       if lossRecord != nil, recovered.lossRecord == nil {
         return "a durable loss record is missing after recovery"
       }
+      if let before = lossRecord, let after = recovered.lossRecord, !after.covers(before) {
+        return "recovery narrowed the loss record from \(before) to \(after)"
+      }
       return nil
     }
 
@@ -146,6 +144,11 @@ final class SimulatedMember {
       return nil
     }
 
+    /// Returns whether the entry is durable and has not been compacted.
+    func stores(_ entry: LogPosition) -> Bool {
+      entry.index >= terms.firstIndex && contains(entry.index, term: entry.term)
+    }
+
     func contains(_ index: LogIndex, term: Term) -> Bool {
       index < terms.firstIndex || (index <= durableIndex && terms.term(at: index) == term)
     }
@@ -164,6 +167,8 @@ final class SimulatedMember {
   }
 
   var status: Status { node.status }
+  /// The active configuration, or the last known one if the node is down.
+  var configuration: Configuration { isUp ? status.configuration.configuration : lastConfiguration }
 
   /// The node's state after its last step, cached because `Node` is large and costly to access.
   private(set) var observation = NodeObservation()
@@ -228,7 +233,7 @@ final class SimulatedMember {
     box = NodeBox(node)
     startupLossRecord = self.node.lossRecord
     previousLog = SimulatedMember.emptyLog
-    hasReadCorruption = false
+    damageAtExit = nil
     isHalted = false
     isClosing = false
   }
@@ -236,6 +241,7 @@ final class SimulatedMember {
   /// Terminates the process, abandoning its pending requests and disk jobs.
   func stop() {
     lastDurable = durableLog
+    lastConfiguration = configuration
     box = nil
     boot += 1
     timerDeadline = nil
@@ -251,108 +257,25 @@ final class SimulatedMember {
 
   /// Records that durable data was lost, so later recoveries are not expected to find it.
   func recordDataLoss() {
-    stateBeforeLoss = stateBeforeLoss ?? lastDurable
+    statesBeforeLoss.append(lastDurable)
     lastDurable = DurableLog()
   }
 
-  /// Corrupts one durable sector, usually at the end of the log or in the newest snapshot.
-  ///
-  /// If the node is running, the last page's worth of written sectors in the file is excluded,
-  /// because the node may still write to them.
-  ///
-  /// - Returns: Whether a sector was changed.
-  func injectCorruption(_ bits: UInt64) -> Bool {
-    let names = disk.state.entries.keys.filter { !$0.isInSubdirectory }.sorted()
-    let segments = names.filter { $0.hasSuffix(".wal") }
-    let name: String? =
-      switch bits % 8 {
-      case 0: isUp ? segments.first : names[Int(bits >> 8) % names.count]
-      case 1 where isUp: segments.first
-      case 1, 2: names.compactMap(SnapshotName.init).max()?.description
-      default: segments.last
-      }
-    guard let name, let inode = disk.state.entries[name] else { return false }
-    let content = disk.state.inodes[inode].content
-    let sectorsInPage = Layout.page / DiskState.sectorBytes
-    var candidates = DiskState.writtenSectors(content)[...]
-    if isUp { candidates = candidates.dropLast(sectorsInPage) }
-    if bits % 8 > 2 {
-      // Choose among the last page's worth of written sectors. Prefer the first of these sectors,
-      // because a frame header is at the start of a page and the rest of the page is mostly
-      // padding.
-      candidates = candidates.dropFirst().suffix(sectorsInPage)
-      if bits >> 24 & 3 > 0 { candidates = candidates.prefix(1) }
-    }
-    guard !candidates.isEmpty else { return false }
-    let sector = candidates[candidates.startIndex + Int(bits >> 16) % candidates.count]
-    let range = DiskState.byteRange(sector, content.count)
-    let bytes = corruptBytes(range.count, bits)
-    guard !content[range].elementsEqual(bytes) else { return false }
-    disk.state.inodes[inode].content.replaceSubrange(range, with: bytes)
-    disk.state.inodes[inode].durable.replaceSubrange(range, with: bytes)
-    corruptSector = CorruptSector(
-      fileName: name, range: range, bytes: bytes, original: Array(content[range]))
-    return true
-  }
+  /// Whether injected damage or garbage from a power loss justifies a loss record.
+  var mayHaveLossRecord: Bool { (damage?.loss ?? .nothing) > .nothing }
 
-  /// Returns random bytes, or occasionally a copy of a written sector to simulate a misdirected
-  /// write.
-  private func corruptBytes(_ count: Int, _ bits: UInt64) -> [UInt8] {
-    var random = SplitMix64(seed: bits)
-    if random.next() % 3 == 0 {
-      let names = disk.state.entries.keys.sorted()
-      let name = names[Int(random.next() % UInt64(names.count))]
-      let content = disk.state.inodes[disk.state.entries[name]!].content
-      let sectors = DiskState.writtenSectors(content)
-      if !sectors.isEmpty {
-        let sector = sectors[Int(random.next() % UInt64(sectors.count))]
-        let bytes = content[DiskState.byteRange(sector, content.count)]
-        if bytes.count >= count { return Array(bytes.prefix(count)) }
-      }
-    }
-    return (0..<count).map { _ in UInt8(truncatingIfNeeded: random.next()) | 1 }
-  }
+  /// A suffix for failure reports that describes the outstanding damage, if any.
+  var damageSummary: String { damage.map { " (damage: \($0.changes), may lose \($0.loss))" } ?? "" }
 
-  /// Marks the corrupt sector as detected, and returns `true` on the first detection.
-  func markCorruptionDetected() -> Bool {
-    guard corruptSector?.wasDetected == false else { return false }
-    corruptSector?.wasDetected = true
-    return true
-  }
-
-  /// Returns a copy of the disk without its unsynced writes.
-  ///
-  /// Injected corruption is undone in the copy so that it cannot mask a durability bug.
-  func diskAfterPowerLoss() -> SimulatedDisk {
-    let copy = disk.afterPowerLoss()
-    guard hasCorruptSector, let corruptSector,
-      let inode = copy.state.entries[corruptSector.fileName],
-      corruptSector.range.upperBound <= copy.state.inodes[inode].content.count
-    else { return copy }
-    copy.state.inodes[inode].content.replaceSubrange(
-      corruptSector.range, with: corruptSector.original)
-    copy.state.inodes[inode].durable.replaceSubrange(
-      corruptSector.range, with: corruptSector.original)
-    return copy
-  }
-
-  /// Whether the injected corruption is still present in its file.
-  var hasCorruptSector: Bool {
-    guard let corruptSector, let inode = disk.state.entries[corruptSector.fileName] else {
-      return false
-    }
-    let content = disk.state.inodes[inode].content
-    return corruptSector.range.upperBound <= content.count
-      && content[corruptSector.range].elementsEqual(corruptSector.bytes)
-  }
+  func rememberDisk() { earlierDisks = earlierDisks.suffix(5) + [disk.state] }
 
   /// Stops the node and replaces its disk with an empty one.
   func wipe() {
     stop()
     recordDataLoss()
     wasWiped = true
-    wasCorrupted = false
-    corruptSector = nil
+    damage = nil
+    earlierDisks = []
     disk = SimulatedDisk()
     stateMachine = SimulatedStateMachine()
   }
@@ -384,6 +307,14 @@ final class SimulatedMember {
   ///
   /// - Returns: The job's ID and any failure if the job has ended, or `nil` otherwise.
   func stepDisk(_ lane: NodeLane) -> (JobID, StepFailure?)? { lanes.step(lane) }
+}
+
+extension LossRecord {
+  /// Returns whether this record accounts for every entry that `other` accounts for.
+  func covers(_ other: LossRecord) -> Bool {
+    guard let upperBound else { return term >= other.term }
+    return term >= other.term && other.upperBound.map { $0 <= upperBound } == true
+  }
 }
 
 /// The node state that the simulator samples after each step.

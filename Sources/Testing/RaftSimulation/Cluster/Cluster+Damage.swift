@@ -1,0 +1,219 @@
+import LogFormat
+import Raft
+import RaftNode
+import SimulatedIO
+
+// Injects disk damage, and determines from the true state of all members whether the cluster must
+// recover from it without an operator.
+extension Cluster {
+  enum DamageScope {
+    /// Any damage to any files.
+    case files
+    /// A bit flip in the payload of one entry.
+    case entry(LogIndex)
+  }
+
+  // MARK: Injection
+
+  /// Whether new damage may exceed the recovery guarantees.
+  var mayDamageQuorum: Bool { faultsEnabled && steps >= plan.quorumDamageStep ?? .max }
+
+  /// Damages `member`, the leader, a random subset of the members, or all of them.
+  func damageDisks(_ member: SimulatedMember, _ bits: UInt64) {
+    members.forEach(clearDamageIfRecovered)
+    var victims: [(member: SimulatedMember, scope: DamageScope)]
+    switch bits % 8 {
+    case 0: victims = members.map { ($0, .files) }
+    case 1: victims = members.filter { bits >> (32 + $0.id) & 1 == 0 }.map { ($0, .files) }
+    case 2:
+      // Adjacent entries are often in the same batch.
+      let last = oracle.commit - min(oracle.commit, bits >> 32 % 8)
+      victims = members.map { ($0, .entry(last - min(last, $0.id % (2 + bits >> 40 % 3)))) }
+    case 3:
+      let holders = members.filter { $0.observation.durable > oracle.commit }
+      victims = holders.map { ($0, .entry(oracle.commit + 1)) }
+    case 4: victims = [(leader ?? member, .files)]
+    case 5 where mayDamageQuorum: return blackout(weakDirectory: false, withGarbage: true)
+    default: victims = [(member, .files)]
+    }
+    victims.removeAll { !$0.member.isUp || $0.member.isHalted || $0.member.damage != nil }
+    // A node outside the cluster has little data and no peers, so it is rarely worth damaging.
+    if bits >> 56 % 8 > 0 { victims.removeAll { !$0.member.node.isActiveMember } }
+    for (victim, scope) in victims {
+      switch bits >> 8 % 5 {
+      case 0: crash(victim) { kill($0) }
+      case 1: crash(victim) { cutPower($0, weakDirectory: false, withGarbage: false) }
+      case 2:
+        victim.damageAtExit = scope
+        close(victim)
+        continue
+      default: break
+      }
+      injectDamage(scope, into: victim)
+    }
+  }
+
+  /// Makes a few attempts to find detectable damage that the plan permits, and applies it.
+  func injectDamage(_ scope: DamageScope, into member: SimulatedMember) {
+    let applied = member.isUp ? member.stateMachine.applied : nil
+    guard faultsEnabled, member.damage == nil,
+      let target = DamageTarget(member.disk.state, applied: applied)
+    else { return }
+    for _ in 0..<3 {
+      let changes =
+        switch scope {
+        case .files:
+          target.randomDamage(earlier: random.pick(from: member.earlierDisks), using: &random)
+        case .entry(let index): target.damage(toEntry: index, using: &random)
+        }
+      guard !changes.isEmpty, let damage = target.assess(changes),
+        !(damage.hasAmbiguousTail && member.wasSoleVoter)
+      else { continue }
+      // Each replaced node weakens the cluster for the rest of the run.
+      if Set(changes.map(\.file)).isSuperset(of: VoteFile.names), random.next() % 4 > 0 { continue }
+      member.damage = damage
+      guard mayDamageQuorum || canRecover(member) else {
+        member.damage = nil
+        continue
+      }
+      for change in changes {
+        change.apply(to: &member.disk.state)
+        report.count(ClusterFault(change.kind))
+        trace(member, "damage: \(change)")
+      }
+      recordCoverage(of: damage, on: member)
+      member.damagedBoot = member.isUp ? member.boot : member.boot - 1
+      return
+    }
+  }
+
+  /// Returns whether a quorum loses no data and all destroyed entries can be replaced.
+  private func canRecover(_ member: SimulatedMember) -> Bool {
+    (!member.mayHaveLossRecord || hasIntactQuorum(without: member))
+      && !members.contains(where: hasIrreplaceableEntry)
+  }
+
+  /// Returns whether the peers of `member` that cannot have lost data form a quorum.
+  func hasIntactQuorum(without member: SimulatedMember) -> Bool {
+    isQuorum(of: member.configuration) { $0 !== member && !$0.mayHaveLossRecord }
+  }
+
+  private func recordCoverage(of damage: DamageAssessment, on member: SimulatedMember) {
+    report.reach(member.isUp ? .damagedWhileRunning : .damagedWhileStopped)
+    if member.isClosing, !member.isUp { report.reach(.damagedAfterClose) }
+    if member.damagedBoot != nil { report.reach(.damagedAgain) }
+    if Set(damage.changes.map(\.file)).isSuperset(of: ManifestHeader.names) {
+      report.reach(.bothManifestsDamaged)
+    }
+    if damage.destroyedEntries.contains(where: { $0.index > oracle.commit }) {
+      report.reach(.uncommittedEntryDestroyed)
+    }
+    let peers = availableMembers(of: member.configuration)
+    if peers.count >= 3, peers.allSatisfy({ $0.damage?.destroyedEntries.isEmpty == false }) {
+      report.reach(.entriesDestroyedEverywhere)
+    }
+  }
+
+  // MARK: Recovery
+
+  /// Forgets a member's damage once it has no loss record and all of its files are intact. The
+  /// damage then no longer justifies any failure, and the member can be damaged again.
+  func clearDamageIfRecovered(_ member: SimulatedMember) {
+    guard let damage = member.damage, member.isUp, !member.isHalted,
+      member.observation.lossRecord == nil, !member.observation.hasDurableLossRecord,
+      !member.node.hasUnknownConfiguration
+    else { return }
+    let (state, snapshotIndex) = (member.disk.state, member.node.snapshotIndex)
+    if snapshotIndex == nil, damage.changes.contains(where: { SnapshotName($0.file) != nil }) {
+      return
+    }
+    // A scan cannot see that the end of a file was lost, but the running node will write after it.
+    if member.damagedBoot == member.boot, damage.changes.contains(where: { $0.remains(in: state) })
+    {
+      return
+    }
+    guard state.synced.firstCorruption(group: group, snapshotIndex: snapshotIndex) == nil else {
+      return
+    }
+    member.damage = nil
+    report.reach(.recoveredFromDamage)
+  }
+
+  /// Returns whether the member's log has a destroyed entry that the cluster is not required to
+  /// recover: no peer has an intact copy, and the peers that do not need it are not a quorum.
+  func hasIrreplaceableEntry(_ member: SimulatedMember) -> Bool {
+    guard let destroyed = member.damage?.destroyedEntries, !destroyed.isEmpty else { return false }
+    let configuration = member.configuration
+    let peers = availableMembers(of: configuration)
+    return destroyed.contains { entry in
+      member.durableLog.stores(entry)
+        && !peers.contains {
+          $0.durableLog.stores(entry) && $0.damage?.destroyedEntries.contains(entry) != true
+        }
+        && !isQuorum(of: configuration) {
+          !$0.durableLog.stores(entry) && $0.durableLog.lossRecord == nil
+        }
+    }
+  }
+
+  /// Returns the members of a configuration that were not wiped and have no permanent fault.
+  func availableMembers(of configuration: Configuration) -> [SimulatedMember] {
+    configuration.members.filter { $0.incarnation == member($0.id).incarnation }
+      .map { member($0.id) }.filter { $0.permanentFault == nil }
+  }
+
+  private func isQuorum(
+    of configuration: Configuration, where predicate: (SimulatedMember) -> Bool
+  ) -> Bool {
+    let ids = availableMembers(of: configuration).filter(predicate).map(\.id)
+    return configuration.quorum.voteResult { ids.contains($0) ? true : nil } == .won
+  }
+
+  /// Handles a node that halted or refused to open because of corruption. This is a violation
+  /// unless the node has lost data that no peer can supply.
+  func handleFatalCorruption(_ failure: String, _ member: SimulatedMember) {
+    let isAlone = member.configuration.members.map(\.id) == [member.id]
+    guard isAlone && member.mayHaveLossRecord || hasIrreplaceableEntry(member) else {
+      return oracle.recordViolation("node \(member.id) \(failure)\(member.damageSummary)")
+    }
+    report.reach(.stoppedByCorruption)
+    needsOperator = true
+  }
+
+  /// Scrubs the members that were ever damaged, and checks that all of their files become intact.
+  func checkScrubRepairsDamage(in configuration: Configuration) {
+    var remaining = availableMembers(of: configuration).filter { $0.damagedBoot != nil }
+    func corruption(_ member: SimulatedMember) -> String? {
+      member.disk.state.firstCorruption(group: group, snapshotIndex: member.node.snapshotIndex)
+    }
+    for member in remaining { step(member, .scrub) }
+    // The delays add up to more than three minutes.
+    for round in 0..<11 where !remaining.isEmpty {
+      advance(to: time + 100_000_000 << UInt64(round), stepsMax: .max)
+      remaining.removeAll { corruption($0) == nil }
+      if round > 5, remaining.allSatisfy(hasIrreplaceableEntry) { break }
+    }
+    guard let member = remaining.first(where: { !hasIrreplaceableEntry($0) }), !needsOperator else {
+      if !remaining.isEmpty { report.blockedByDataLoss += 1 }
+      return
+    }
+    oracle.recordViolation(
+      "node \(member.id) is still corrupt after a scrub: \(corruption(member) ?? "")"
+        + member.damageSummary)
+  }
+}
+
+extension ClusterFault {
+  fileprivate init(_ kind: DiskDamage.Kind) {
+    self =
+      switch kind {
+      case .bitFlip: .bitFlip
+      case .garbageBlock: .garbageBlock
+      case .zeroedBlock, .zeroedTail, .zeroedFile: .zeroedData
+      case .staleBlock, .staleFile: .staleData
+      case .misdirectedBlock: .misdirectedBlock
+      case .truncatedFile: .truncatedFile
+      case .deletedFile: .deletedFile
+      }
+  }
+}

@@ -1,0 +1,32 @@
+import LogFormat
+import SimulatedIO
+
+/// What injected damage has destroyed in a data directory, determined from the damaged bytes rather
+/// than from the node's own findings.
+struct DamageAssessment {
+  /// The data that a node may lose, in increasing order of severity.
+  enum Loss: Comparable {
+    /// The identity of every entry survives, so the node must not write a loss record.
+    case nothing
+    /// The node may lose entries of its active segment.
+    case tail
+    /// All manifests, vote files or usable snapshots are damaged, so the node may lose its log.
+    case log
+  }
+
+  var changes: [DiskDamage] = []
+  var loss = Loss.nothing
+  /// The entries that can no longer be read from the directory.
+  var destroyedEntries: Set<LogPosition> = []
+  /// Whether a damaged frame is not provably synced. A sole voter discards such a frame without a
+  /// loss record.
+  var hasAmbiguousTail = false
+  /// If a vote file is damaged, the generation that both vote files had reached.
+  var voteGeneration: UInt64?
+
+  /// Returns whether no vote file holds the current hard state. Damage to one file is enough if a
+  /// power failure later tears a write to the other.
+  func hasLostHardState(in state: DiskState) -> Bool {
+    voteGeneration.map { current in state.votes.allSatisfy { $0.generation < current } } ?? false
+  }
+}
