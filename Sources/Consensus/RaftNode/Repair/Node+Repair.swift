@@ -101,6 +101,7 @@ extension Node {
     let needed = Set(manifest.segments.filter(manifest.needs).map(\.uid))
     while let i = segmentScrubber.suspects.firstIndex(where: { !needed.contains($0.segment) }) {
       removeSuspect(i)
+      engine.dropUnneededSegments()
     }
   }
 

@@ -18,7 +18,7 @@ private struct PendingManifestChanges {
   var sealed: [(uid: UID, seal: SegmentSeal)] = []
   /// Dropped segments whose files are gone.
   var deleted: [SegmentName] = []
-  /// Segments to drop because recovery copied their entries to a new segment.
+  /// Segments to drop because their entries were compacted or copied to a new segment.
   var superseded: [UID] = []
   /// Whether a manifest file is damaged, so that the edit must replace both files.
   var needsRewrite = false
@@ -144,8 +144,13 @@ struct ManifestWriter: ~Copyable {
     let empty = state.segments.dropLast().filter {
       $0.hasDiscardedTail && $0.endsWithoutEntries
     }
-    pending.superseded = empty.map(\.uid)
+    drop(empty)
     return !empty.isEmpty
+  }
+
+  /// Schedules dropping segments that contribute no entries to the log.
+  mutating func drop(_ segments: [SegmentRecord]) {
+    pending.superseded += segments.map(\.uid).filter { !pending.superseded.contains($0) }
   }
 
   /// Discards the pending changes that became obsolete when a reset dropped every segment.

@@ -78,6 +78,18 @@ extension LogEngine {
     return (record, end, first)
   }
 
+  /// Schedules dropping the ended segments that contribute no entries. A scrub cannot rebuild such a
+  /// segment, so any damage in it would remain until the next compaction.
+  ///
+  /// Does nothing while the log must keep a segment that recovery replaced with a copy.
+  package mutating func dropUnneededSegments() {
+    let unneeded = manifest.segments.filter { !manifest.needs($0) }
+    let hasAdvanced = appender.durableOrdinal > appender.record.durableThrough
+    if hasAdvanced || !unneeded.contains(where: { $0.hasDiscardedTail && $0.endsWithoutEntries }) {
+      manifestWriter.drop(unneeded)
+    }
+  }
+
   // MARK: Replacing
 
   /// Marks the active segment as corrupt. The log rolls as soon as a new segment is ready, because
