@@ -109,9 +109,6 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   }
 
   /// Restarts a stopped node.
-  ///
-  /// Every restart goes through this method, so it is the place to damage a stopped node's disk,
-  /// `nodes[diskOf: node]`.
   private func restart(_ node: NodeID) throws {
     oracle.note("restart node \(node)")
     resetConnections(of: node)
