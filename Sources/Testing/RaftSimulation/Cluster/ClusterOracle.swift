@@ -111,7 +111,10 @@ struct ClusterOracle {
   private mutating func recordConfiguration(of member: SimulatedMember) {
     let index = member.observation.configurationIndex
     let known = recentConfigurations[member.id] ?? []
-    guard known.last?.index != index else { return }
+    // A node that has lost its initial configuration restores it at the same index.
+    guard known.last?.index != index || known.last?.configuration.members.isEmpty == true else {
+      return
+    }
     let entry = member.node.status.configuration
     guard member.observation.role == .leader else {
       return recentConfigurations[member.id] = [entry]
