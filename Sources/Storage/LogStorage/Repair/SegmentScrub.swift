@@ -114,9 +114,12 @@ package struct SegmentScrub: Sendable {
       written.checksum == header.checksum
     else { return .headerMismatch }
     if record.end == nil, case let bytes = try file.size(), bytes < record.capacity {
-      return .shortFile(bytes: bytes, expected: record.capacity)
+      return .sizeMismatch(bytes: bytes, expected: record.capacity)
     }
-    return record.seal.flatMap { findFault($0, file, scan) }
+    guard let seal = record.seal else { return nil }
+    if let fault = findFault(seal, file, scan) { return fault }
+    let size = try file.size()
+    return size == seal.size ? nil : .sizeMismatch(bytes: size, expected: seal.size)
   }
 
   private func findFault(
