@@ -42,7 +42,9 @@ extension Node {
   /// Reads repaired entries that may be configurations, or requests a lost initial configuration.
   mutating func advanceConfigurationRepair() {
     guard mayHaveOutdatedConfiguration else {
-      configurationRepair = ConfigurationRepair(isActive: false)
+      // Without a snapshot, truncating an uncommitted configuration can leave the node with none.
+      let mayLoseConfiguration = snapshots.newest == nil && core.configurationIndex > commitIndex
+      configurationRepair = ConfigurationRepair(isActive: mayLoseConfiguration)
       return
     }
     if let range = core.unknownConfigurations.ranges.first {
