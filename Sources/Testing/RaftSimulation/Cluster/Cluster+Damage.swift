@@ -140,19 +140,26 @@ extension Cluster {
   }
 
   /// Returns whether the member's log has a destroyed entry that the cluster is not required to
-  /// recover: no peer has an intact copy, and the peers that do not need it are not a quorum.
+  /// recover: no peer has an intact copy, and the peers that can elect a leader without it are not
+  /// a quorum.
   func hasIrreplaceableEntry(_ member: SimulatedMember) -> Bool {
     guard let destroyed = member.damage?.destroyedEntries, !destroyed.isEmpty else { return false }
     let configuration = member.configuration
     let peers = availableMembers(of: configuration)
-    return destroyed.contains { entry in
-      member.durableLog.stores(entry)
+    func lacksCopy(of entry: LogPosition, neededBy holder: SimulatedMember) -> Bool {
+      holder.durableLog.stores(entry)
         && !peers.contains {
           $0.durableLog.stores(entry) && $0.damage?.destroyedEntries.contains(entry) != true
         }
-        && !isQuorum(of: configuration) {
-          !$0.durableLog.stores(entry) && $0.durableLog.lossRecord == nil
-        }
+    }
+    func mayCampaign(_ peer: SimulatedMember) -> Bool {
+      let unknown = peer.damage?.possibleConfigurations ?? []
+      return peer.durableLog.lossRecord == nil
+        && !unknown.contains { lacksCopy(of: $0, neededBy: peer) }
+    }
+    return destroyed.contains { entry in
+      lacksCopy(of: entry, neededBy: member)
+        && !isQuorum(of: configuration) { !$0.durableLog.stores(entry) && mayCampaign($0) }
     }
   }
 

@@ -155,6 +155,7 @@ extension Cluster {
     // A node that has lost data may also have lost the configuration that made it a voter.
     let mayHaveLostConfiguration = members.contains {
       $0.damage?.loss == .log || ($0.durableLog.lossRecord != nil && !$0.statesBeforeLoss.isEmpty)
+        || ($0.wasWiped && $0.wasSoleVoter)
     }
     return !hasElectableNode(ignoringDataLoss: false)
       && (hasElectableNode(ignoringDataLoss: true) || mayHaveLostConfiguration)

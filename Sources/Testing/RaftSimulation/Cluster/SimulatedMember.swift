@@ -144,9 +144,9 @@ final class SimulatedMember {
       return nil
     }
 
-    /// Returns whether the entry is durable and has not been compacted.
+    /// Returns whether the entry is in the log, even if it is not yet known to be durable.
     func stores(_ entry: LogPosition) -> Bool {
-      entry.index >= terms.firstIndex && contains(entry.index, term: entry.term)
+      entry.index >= terms.firstIndex && terms.term(at: entry.index) == entry.term
     }
 
     func contains(_ index: LogIndex, term: Term) -> Bool {

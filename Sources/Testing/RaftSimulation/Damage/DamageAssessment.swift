@@ -18,6 +18,9 @@ struct DamageAssessment {
   var loss = Loss.nothing
   /// The entries that can no longer be read from the directory.
   var destroyedEntries: Set<LogPosition> = []
+  /// The destroyed entries whose batch contains a configuration or has lost its entry table. A node
+  /// must not campaign until it has repaired them.
+  var possibleConfigurations: Set<LogPosition> = []
   /// Whether a damaged frame is not provably synced. A sole voter discards such a frame without a
   /// loss record.
   var hasAmbiguousTail = false

@@ -101,7 +101,13 @@ struct DamageTarget {
     for change in changes {
       guard let record = segment(change.file) else { continue }
       let frames = StoredFrame.all(in: change.original, salt: record.salt)
-      result.destroyedEntries.formUnion(frames.flatMap { $0.entries(destroyedBy: change) })
+      for frame in frames {
+        let entries = frame.entries(destroyedBy: change)
+        result.destroyedEntries.formUnion(entries)
+        if frame.hasConfiguration || frame.identity.contains(where: change.affects) {
+          result.possibleConfigurations.formUnion(entries)
+        }
+      }
       guard record.uid == manifest.segments.last?.uid else {
         if record.end == nil { result.loss = max(result.loss, .tail) }
         continue

@@ -11,6 +11,7 @@ struct StoredFrame {
   private(set) var entries: [(position: LogPosition, payload: Range<Int>)] = []
   /// The bytes that identify the entries: the frame header, the batch header and the entry table.
   private(set) var identity: [Range<Int>]
+  private(set) var hasConfiguration = false
 
   /// Returns the frames in the contents of a segment file.
   static func all(in contents: [UInt8], salt: UInt64) -> [StoredFrame] {
@@ -33,6 +34,7 @@ struct StoredFrame {
     let payloads = next..<next + batch.header.storedBytes
     identity += [body..<next, payloads.upperBound..<body + header.bodyBytes]
     guard let rows = try? batch.rows() else { return }
+    hasConfiguration = rows.contains { $0.kind == .configuration }
     for (index, row) in zip(batch.header.indices, rows) {
       let payload = batch.header.codec == .none ? next..<next + row.length : payloads
       entries.append((LogPosition(term: row.term, index: index), payload))
