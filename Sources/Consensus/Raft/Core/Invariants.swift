@@ -47,24 +47,26 @@ extension RaftCore {
   }
 
   private func checkIndexOrder() throws(InvariantViolation) {
-    let log = server.log
-    let snapshot = log.snapshot?.position.index ?? log.compacted
-    guard log.compacted <= snapshot, snapshot <= log.applied, log.applied <= log.commit,
-      log.commit <= log.last.index
+    // Read single fields, because copying the log would retain all of its arrays in every step.
+    let (compacted, applied, commit) = (server.log.compacted, server.log.applied, server.log.commit)
+    let (durable, last, tailEnd) = (server.log.durable, server.log.last, server.log.tail.lastIndex)
+    let snapshot = server.log.snapshot?.position.index ?? compacted
+    guard compacted <= snapshot, snapshot <= applied, applied <= commit,
+      commit <= last.index
     else {
-      let order = [log.compacted, snapshot, log.applied, log.commit, log.last.index]
+      let order = [compacted, snapshot, applied, commit, last.index]
       throw InvariantViolation(
         "expected compacted <= snapshot <= applied <= commit <= last, found \(order)")
     }
-    if log.applied > log.durable {
-      throw InvariantViolation("applied index \(log.applied) exceeds durable index \(log.durable)")
+    if applied > durable {
+      throw InvariantViolation("applied index \(applied) exceeds durable index \(durable)")
     }
-    if log.durable > log.last.index {
-      throw InvariantViolation("durable index \(log.durable) exceeds the last entry \(log.last)")
+    if durable > last.index {
+      throw InvariantViolation("durable index \(durable) exceeds the last entry \(last)")
     }
-    if log.tail.lastIndex != log.last.index {
+    if tailEnd != last.index {
       throw InvariantViolation(
-        "tracked entry sizes end at index \(log.tail.lastIndex), but the log ends at \(log.last)")
+        "tracked entry sizes end at index \(tailEnd), but the log ends at \(last)")
     }
   }
 
