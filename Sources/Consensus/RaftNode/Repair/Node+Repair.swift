@@ -266,7 +266,7 @@ extension Node {
     fetch.recordAbsence(from: incarnation, in: term)
     // A batch is replicated atomically, so these peers have none of its entries.
     let first = fetch.partialBatch(containing: reply.first)?.lowerBound ?? reply.first
-    let members = fetch.absenceTerms.filter { $0.value == envelope.term }.keys
+    let members = fetch.absenceTerms.filter { [term] in $0.value == term }.keys
     step(.entryAbsent(first, from: Set(members)))
   }
 
