@@ -540,7 +540,7 @@ struct DecisionPropertyTests {
 
   @Test func onlyNewerFormatsAreUnsupported() {
     let unsupported = EvidenceCombinations.all.count { Verdict.decide($0) == .unsupported }
-    #expect(unsupported == 13 * 16 + 9 * 3 + 4)
+    #expect(unsupported == 13 * 16 + 9 * 3 + 5)
   }
 
   @Test func referenceToMissingEditMakesUsableManifestCorrupt() {

@@ -39,6 +39,8 @@ import Testing
     for _ in 0..<100 where fixture.node.roleKind != .leader { fixture.fireTimer() }
     _ = fixture.propose([Bytes("entry")])
     fixture.advanceTime(.seconds(1))
+    // The first scrub drops the segment that recovery replaced.
+    fixture.step(.scrub)
   }
 
   private func damageFindings() throws -> [Finding] {

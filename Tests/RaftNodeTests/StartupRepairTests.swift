@@ -257,7 +257,8 @@ import Testing
       let sole = try SingleNodeFixture(Self.options)
       _ = sole.propose([Bytes("entry")])
       if isSynced { sole.advanceTime(.milliseconds(100)) }
-      try sole.flipBit(segment, at: 2 * Layout.page + Layout.frameHeader + Layout.bodyHeader)
+      let garbage = Bytes([UInt8](repeating: 0xEE, count: 2 * Layout.page))
+      try sole.disk.open(segment, .update).write(garbage, at: 2 * Layout.page)
       let mutations = sole.disk.mutationCount
       if isSynced {
         #expect(throws: LogError.self) { try sole.reopen() }
