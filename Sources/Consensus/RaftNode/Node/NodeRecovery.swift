@@ -186,7 +186,7 @@ package struct NodeRecovery: Sendable {
       "cannot open \(path): \(problems.joined(separator: "; ")). The cluster has no other member to "
         + "repair it from, and the directory was not modified. Restore the damaged files, or run "
         + "`raftlog recover-quorum --data \(path)` to continue with the remaining data",
-      findings: findings)
+      findings: findings.filter { $0.severity >= .corrupt })
   }
 }
 
