@@ -11,7 +11,9 @@ package enum SegmentFault: Error {
   case invalidFrame(SegmentBreak)
   /// The last frame has an unexpected end offset or checksum.
   case endMismatch(offset: Int, expected: Int)
-  /// The frames are intact, but an active segment is too short or a sealed one has the wrong size.
+  /// The active segment has intact frames, but has lost some of its preallocated space.
+  case shortFile(bytes: Int, expected: Int)
+  /// The size of a sealed file differs from the size in the manifest.
   case sizeMismatch(bytes: Int, expected: Int)
   /// The header is corrupt or differs from the manifest.
   case headerMismatch
@@ -31,7 +33,8 @@ extension SegmentFault: CustomStringConvertible {
     case .invalidFrame(let frame): "frame \(frame.ordinal) at byte \(frame.offset): \(frame.detail)"
     case .endMismatch(let offset, let expected):
       "last frame does not match the recorded end (ends at byte \(offset), expected \(expected))"
-    case .sizeMismatch(let bytes, let expected): "file has \(bytes) bytes, expected \(expected)"
+    case .shortFile(let bytes, let expected), .sizeMismatch(let bytes, let expected):
+      "file has \(bytes) bytes, expected \(expected)"
     case .headerMismatch: "header is corrupt or does not match the manifest"
     case .digestMismatch: "file digest does not match the manifest"
     case .footerMismatch: "footer does not match the manifest"

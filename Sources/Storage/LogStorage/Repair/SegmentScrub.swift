@@ -114,7 +114,7 @@ package struct SegmentScrub: Sendable {
       written.checksum == header.checksum
     else { return .headerMismatch }
     if record.end == nil, case let bytes = try file.size(), bytes < record.capacity {
-      return .sizeMismatch(bytes: bytes, expected: record.capacity)
+      return .shortFile(bytes: bytes, expected: record.capacity)
     }
     guard let seal = record.seal else { return nil }
     if let fault = findFault(seal, file, scan) { return fault }
