@@ -86,7 +86,8 @@ extension ReplicatedLogError {
 
   static let notReplicating = ReplicatedLogError(
     .notLeader,
-    "this node is not receiving committed entries; it may be partitioned or no longer a member")
+    "this node is not receiving committed entries; it may be partitioned, no longer a member, "
+      + "or waiting for the repair of a corrupt entry")
 
   static func transferTimedOut(to target: NodeID) -> ReplicatedLogError {
     ReplicatedLogError(

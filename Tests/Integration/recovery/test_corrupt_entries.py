@@ -1,5 +1,8 @@
 """Nodes start with corrupt data and repair it from their peers."""
 
+import pytest
+import redis
+
 from harness.faults import flip_bits
 from harness.output import has_line
 from harness.process import walinspect
@@ -83,6 +86,10 @@ def test_entry_without_an_intact_copy_is_reported_and_nothing_is_discarded(clust
     cluster.wait_until(lambda: any(map(is_reported, cluster)), f"entry {index} is reported")
     for node in cluster:
         assert node.status()["applied"] < index
+    # Requests fail instead of waiting for a repair that may never succeed.
+    for command in [("SET", "blocked", "value"), ("GET", "blocked")]:
+        with pytest.raises(redis.ResponseError, match="UNKNOWNOUTCOME|corrupt entry|leader"):
+            cluster[1].call(*command)
     for node in cluster:
         node.kill()
         for value in values:

@@ -149,10 +149,14 @@ final class ApplyScheduler: @unchecked Sendable {
   /// Fails each waiter whose entry comes after `target`, if its wait began at or before `time`.
   ///
   /// A partitioned or removed node may never receive the entries after `target`. It already has the
-  /// entries up to `target`, so the waiters for those entries do not expire.
+  /// entries up to `target`, so the waiters for those entries expire only while an unreadable
+  /// entry blocks the state machine, because its repair may never succeed.
   func expireWaiters(waitingSince time: Duration) {
-    host.execute(on: .stateMachine) { [applier, target] in
-      applier.expireWaiters(after: target, since: time)
+    guard let member = context.stage.member else { return }
+    let applied = member.node.applied
+    let lastReachable = unreadableIndex > applied ? applied : target
+    host.execute(on: .stateMachine) { [applier] in
+      applier.expireWaiters(after: lastReachable, since: time)
     }
   }
 }
