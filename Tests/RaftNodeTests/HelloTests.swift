@@ -75,11 +75,12 @@ import Testing
     try registry.admit(hello(boots: 1...5), local: localIdentity)
     try registry.admit(hello(boots: 1...5), local: localIdentity)
     try registry.admit(hello(boots: 1...6), local: localIdentity)
+    let peer = hello(boots: 1...6).identity.id
     let lastSeen = try #require(hello(boots: 1...6).boots.last)
-    #expect(throws: HandshakeError.divergedBootHistory(lastSeen: lastSeen)) {
+    #expect(throws: HandshakeError.divergedBootHistory(peer, lastSeen: lastSeen)) {
       try registry.admit(hello(boots: 1...5), local: localIdentity)
     }
-    #expect(throws: HandshakeError.divergedBootHistory(lastSeen: lastSeen)) {
+    #expect(throws: HandshakeError.divergedBootHistory(peer, lastSeen: lastSeen)) {
       try registry.admit(hello(boots: 1...6, lastBootVariant: 1), local: localIdentity)
     }
     // The peer is accepted if it has restarted so often that its history starts after `lastSeen`.

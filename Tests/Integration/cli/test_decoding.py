@@ -92,7 +92,7 @@ def test_key_selects_the_requests_that_involve_it(node):
 def test_key_does_not_hide_corruption(sample):
     first = sample.corrupt_last_batch()
     text = walinspect("dump", sample, "--key", "k").stdout
-    assert "corrupt: " in text and has_line(text, f"entry {first}: .*keys unknown")
+    assert "corrupt: " in text and has_line(text, f"entry {first}: .*, corrupt, keys unknown")
     assert "entry 1:" not in text
 
 

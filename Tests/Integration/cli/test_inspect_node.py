@@ -10,7 +10,10 @@ from harness.output import has_line, quiet
 from harness.process import Exit, run, wait_until, walinspect
 from harness.sample import FIRST_FRAME, select
 
-REPAIRS_ITSELF = "start the node; it repairs itself from its peers"
+REPAIRS_ITSELF = (
+    "start the node; it repairs itself from its peers; "
+    "if no member has an intact copy, see `raftlog recover-quorum`"
+)
 
 
 def stopped_node(cluster, size):
@@ -32,7 +35,7 @@ def corrupt_entry(node):
 
 def explain(node, opens):
     """Checks the `opens` field, and returns the findings and the last line of the text."""
-    text = quiet(walinspect("explain", node.log))
+    text = quiet(walinspect("explain", node.log, env={"COLUMNS": 200}))
     result = quiet(walinspect("explain", "--json", node.log))
     assert [record["opens"] for record in result.records if "opens" in record] == [opens]
     return select(result, type="finding"), text.lines[-1].strip()
@@ -63,6 +66,7 @@ def test_damaged_member_should_be_started(member):
 
 def test_snapshot_damage_is_reported_once(member):
     snapshot = member.log.path / "snapshot-0-0"
+    assert "pass the directory" in walinspect("snapshots", snapshot, status=Exit.NOT_FOUND).stderr
     flip_bits(snapshot, 20)
     assert [f["row"] for f in explain(member, opens=True)[0]] == ["AB", "AC"]
     snapshot.chmod(0)

@@ -83,6 +83,8 @@ def test_node_is_not_ready_while_committed_entry_is_unrepairable(cluster):
         lambda: f"file={segment.name},state=unrepairable" in node.status().get("damage0", ""),
         f"{node} finds no intact copy",
     )
+    table = raftlog("status", "--at", node.client_address, status=None).stdout
+    assert any("(unrepairable, " in row and "recover-quorum" in row for row in table.splitlines())
     cluster.wait_until(
         lambda: node.get("/readyz") == (503, "waiting for the repair of unreadable entries\n"),
         f"{node} knows a leader but is not ready",

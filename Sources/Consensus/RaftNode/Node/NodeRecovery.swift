@@ -145,12 +145,12 @@ package struct NodeRecovery: Sendable {
       findings.append(
         Finding(
           deciding: .snapshot(isMissing: true), file: SnapshotName(index: 0, term: 0).description,
-          detail: "no snapshot or entry records the cluster membership"))
+          detail: "no valid snapshot file was found, and no entry records the cluster membership"))
     }
   }
 
   /// Sets `refusal` if the node is the only member and cannot recover by itself. The directory then
-  /// stays unchanged, so that an operator can still restore the damaged files.
+  /// stays unchanged, so that an operator can still put back the original files.
   private mutating func refuseIfPeersAreNeeded(_ path: String) {
     let members = configuration.members
     // After a loss, the readable configuration may predate the addition of other members.
@@ -184,7 +184,8 @@ package struct NodeRecovery: Sendable {
     refusal = LogError(
       .corrupt,
       "cannot open \(path): \(problems.joined(separator: "; ")). The cluster has no other member to "
-        + "repair it from, and the directory was not modified. Restore the damaged files, or run "
+        + "repair it from, and the directory was not modified. Put back the original files if "
+        + "they still exist (not older copies), or run "
         + "`raftlog recover-quorum --data \(path)` to continue with the remaining data",
       findings: findings.filter { $0.severity >= .corrupt })
   }

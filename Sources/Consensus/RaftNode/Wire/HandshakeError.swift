@@ -11,7 +11,7 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
   /// The peer belongs to a different cluster.
   case groupMismatch(peer: UID, local: UID)
   /// The peer's boot history does not contain the boot in which it last connected.
-  case divergedBootHistory(lastSeen: Boot)
+  case divergedBootHistory(NodeID, lastSeen: Boot)
   /// The peer has seen a boot that is missing from this node's history.
   case rolledBack
   /// This node is bootstrapping a cluster, and the peer is not one of the initial members.
@@ -31,9 +31,9 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
     case .groupMismatch(let peer, let local):
       "the peer is in a different cluster: it belongs to group \(peer), not \(local); check the "
         + "peer addresses"
-    case .divergedBootHistory(let boot):
-      "the peer has no record of boot \(boot.counter), in which it last connected, so its data "
-        + "directory was copied or restored from a backup; replace the member with "
+    case .divergedBootHistory(let id, let boot):
+      "node \(id) has no record of boot \(boot.counter), in which it last connected, so its data "
+        + "directory was copied or restored from a backup; replace node \(id) with "
         + "`raftlog members replace`"
     case .rolledBack:
       "the peer reports that this node's data directory was copied or restored from a backup; "

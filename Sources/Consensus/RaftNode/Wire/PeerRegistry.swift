@@ -48,7 +48,7 @@ package struct PeerRegistry: Sendable {
       return
     }
     let lastSeen = peers[i].boot
-    guard !boots.omits(lastSeen) else { throw .divergedBootHistory(lastSeen: lastSeen) }
+    guard !boots.omits(lastSeen) else { throw .divergedBootHistory(peer.id, lastSeen: lastSeen) }
     var record = peers.remove(at: i)
     record.boot = boot
     peers.append(record)

@@ -86,7 +86,10 @@ final class NodeReporter: @unchecked Sendable {
     if node.status.configuration.configuration.members.isEmpty, let address {
       logger.notice(
         "waiting to be added to the cluster",
-        metadata: ["command": "RAFT ADD \(address.id) \(address.address)"])
+        metadata: [
+          "command": "RAFT ADD \(address.id) \(address.address)",
+          "alternative": "raftlog members replace OLD_ID \(address) --at CLIENT_ADDRESS",
+        ])
     }
     if let record = node.lossRecord { lossRecordChanged(to: record, last: last.index) }
   }

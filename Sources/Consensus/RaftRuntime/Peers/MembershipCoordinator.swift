@@ -128,7 +128,7 @@ final class MembershipCoordinator: @unchecked Sendable {
       let peer = pending.address
       return rejectPendingMember(
         "node \(peer.id) at \(peer.address) is unreachable or has not joined; start it there "
-          + "with a join address, then add it again")
+          + "with `raftlog serve --join`, then repeat the command")
     }
     host.announce()
     host.execute(at: host.now + Self.probeInterval) { [self] in

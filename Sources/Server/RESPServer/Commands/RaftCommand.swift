@@ -152,7 +152,8 @@ extension ScrubReport {
     guard corruptFiles.isEmpty else {
       return .error(
         "MISCONF corrupt files could not be repaired because no peer can supply the data now: "
-          + corruptFiles.joined(separator: "; "))
+          + corruptFiles.joined(separator: "; ")
+          + "; if no member has an intact copy, see `raftlog recover-quorum`")
     }
     return .array([.integer(Int64(segmentCount)), .integer(Int64(repairedFileCount))])
   }

@@ -266,7 +266,8 @@ private struct SegmentPrinter {
     for (i, row) in rows.enumerated() {
       let index = header.firstIndex + LogIndex(i)
       guard range.indices.contains(index) else { continue }
-      let status = entryStatus(of: index, location)
+      var status = entryStatus(of: index, location)
+      if case .corrupt = body, location == nil || status == .live { status = .corrupt }
       let payload = payloads[index]
       let contents = payload.map { DecodedPayload($0, kind: row.kind) } ?? .undecodable
       guard let decoded = keys.apply(to: contents) else { continue }
@@ -310,13 +311,14 @@ private struct SegmentPrinter {
 
   /// Whether a stored entry is still part of the log.
   private enum EntryStatus: String {
-    case live, compacted, dropped
+    case live, compacted, dropped, corrupt
 
     var label: String {
       switch self {
       case .live: "in the log"
       case .compacted: "compacted"
       case .dropped: "not in the log"
+      case .corrupt: "corrupt"
       }
     }
   }

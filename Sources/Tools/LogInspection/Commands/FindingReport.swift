@@ -72,7 +72,7 @@ struct FindingReport {
       }
       add("error", TextFormat.escaped("\(failure.error)"))
     }
-    for (i, fact) in facts.enumerated() {
+    for (i, fact) in facts.filter({ !$0.explanation.isEmpty }).enumerated() {
       add(i == 0 ? "evidence" : "", fact.explanation, bullet: "- ")
     }
     add("severity", ExitStatus(finding.severity).label)

@@ -51,19 +51,24 @@ extension Assessment {
 
   private var nodeStep: NextStep {
     let isDamaged = status > .recoverable
+    let lastResort = "if no member has an intact copy, see `raftlog recover-quorum`"
     if inspection.isLive {
       return isDamaged
-        ? NextStep("keep the node running and scrub it", command: "raftlog scrub --at HOST:PORT")
+        ? NextStep(
+          "keep the node running and scrub it (\(lastResort))",
+          command: "raftlog scrub --at CLIENT_ADDRESS")
         : NextStep("none")
     }
     if opens {
       let needsPeers = (isDamaged || recovery?.lossRecord != nil) && !isOnlyMember
-      return NextStep("start the node" + (needsPeers ? "; it repairs itself from its peers" : ""))
+      return NextStep(
+        "start the node" + (needsPeers ? "; it repairs itself from its peers; \(lastResort)" : ""))
     }
     if isOnlyMember {
       return NextStep(
-        "the cluster has no other member, so restore the damaged files or continue with the "
-          + "remaining data", command: "raftlog recover-quorum --data \(path)")
+        "the cluster has no other member, so put back the original files if they still exist "
+          + "(not older copies), or continue with the remaining data",
+        command: "raftlog recover-quorum --data \(path)")
     }
     let remedy =
       "start a node with a new ID, an empty directory and --join, and replace this member"
@@ -71,7 +76,7 @@ extension Assessment {
       "if no node has completed the bootstrap, delete all data directories; otherwise "
     return NextStep(
       inspection.isBootstrapping ? bootstrap + remedy : remedy,
-      command: "raftlog members replace OLD_ID NEW_ID=HOST:PORT --at HOST:PORT")
+      command: "raftlog members replace OLD_ID NEW_ID=PEER_ADDRESS --at CLIENT_ADDRESS")
   }
 
   private var standaloneStep: NextStep {

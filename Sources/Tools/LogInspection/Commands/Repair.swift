@@ -231,6 +231,9 @@ struct Repair: InspectCommand {
     } else {
       for finding in diagnosis.findings { try output.line(TextFormat.escaped("\(finding)")) }
       try output.line("repair applied; verdict: \(status.label)")
+      if status == .recoverable {
+        try output.line("the next open finishes the repair; no action is needed")
+      }
     }
     if let refusal { throw CommandFailure(status, "the node still refuses to start: \(refusal)") }
     if isVoteLost { try reportLostVote(diagnosis, to: &output) }

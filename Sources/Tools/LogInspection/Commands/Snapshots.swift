@@ -3,6 +3,7 @@ import LogFormat
 import LogIO
 import LogRecovery
 import RaftLogToolSupport
+import SystemPackage
 
 /// The `walinspect snapshots` command.
 struct Snapshots: InspectCommand {
@@ -18,6 +19,15 @@ struct Snapshots: InspectCommand {
   private static let format = "walinspect.snapshots/1"
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
+    do throws(StorageError) {
+      _ = try CommandEnvironment.directory(options.path)
+    } catch {
+      // `Inspection` reports all other errors.
+      if error.errno == .notDirectory {
+        throw CommandFailure(
+          .noLog, "\(options.path) is not a directory; pass the directory that contains it")
+      }
+    }
     let inspection = try Inspection(options.path)
     let checks = inspection.snapshots(isDeep: true)
     if checks.isEmpty, !options.json { try output.line("no snapshots") }

@@ -236,7 +236,9 @@ extension VoteFacts {
         name: "first", value: "\(first)", explanation: "vote-0 " + first.explanation),
       EvidenceField(
         name: "second", value: "\(second)", explanation: "vote-1 " + second.explanation),
-      EvidenceField(name: "order", value: "\(order)", explanation: order.explanation),
+      EvidenceField(
+        name: "order", value: "\(order)",
+        explanation: first == .usable && second == .usable ? order.explanation : ""),
     ]
   }
 }
@@ -256,7 +258,7 @@ extension VoteFacts.Copy {
 extension VoteFacts.Order {
   fileprivate var explanation: String {
     switch self {
-    case .same: "the valid copies, if any, agree"
+    case .same: "the copies agree"
     case .different: "one copy is older than the other"
     case .conflict: "the copies have the same generation but different contents"
     }

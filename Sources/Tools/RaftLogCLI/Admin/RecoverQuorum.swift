@@ -36,8 +36,10 @@ struct RecoverQuorum: ParsableCommand {
       5. Start the new node with the printed command, then add empty nodes to it.
 
       If the directory is damaged, the new cluster keeps the entries before the first unreadable \
-      one. The dry run prints the range that is or may be lost, and --into requires --accept-loss \
-      for that range. Run `walinspect salvage` to export readable entries from it.
+      one. The dry run prints the range that is discarded, and --into requires --accept-loss \
+      for that range. Some of its entries may be readable. Show them with \
+      `walinspect dump DIR --from N --payload`, or export their raw payloads with \
+      `walinspect salvage`.
 
       NEVER start a node on an old data directory again. The old nodes could elect their own leader \
       and accept writes independently of the new cluster (split brain).
@@ -63,7 +65,7 @@ struct RecoverQuorum: ParsableCommand {
   @Option(
     parsing: .singleValue,
     help: .init(
-      "Entries of this node that may be lost: FIRST-LAST, or FIRST- for FIRST and all later entries.",
+      "Entries of this node to discard: FIRST-LAST, or FIRST- for FIRST and all later entries.",
       valueName: "range"))
   var acceptLoss: [AcceptedLoss] = []
 
@@ -103,8 +105,8 @@ struct RecoverQuorum: ParsableCommand {
       if let loss = recovery.loss, !acceptLoss.map(\.loss).cover([loss]) {
         throw CommandFailure(
           .corrupt,
-          "nothing was created because \(loss) may be lost; recover from another member, or retry "
-            + "with --accept-loss \(loss.argumentValue)")
+          "nothing was created because the new cluster would discard \(loss); recover from "
+            + "another member, or retry with --accept-loss \(loss.argumentValue)")
       }
       let target = FilePath(into).lexicallyNormalized()
       let group = try createCluster(recovery, id, at: peerAddress, in: target)
@@ -113,6 +115,7 @@ struct RecoverQuorum: ParsableCommand {
         Created cluster \(group) in \(target).
         Start the node with this command, adding any other options that it had before:
           raftlog serve --id \(id) --data \(target) --peers \(id)=\(peerAddress) --client HOST:PORT
+        Replace HOST:PORT with the node's client address.
         Start further nodes with empty directories and --join \(peerAddress),
         then add them with `raftlog members add`.
         """)
@@ -162,6 +165,11 @@ struct RecoverQuorum: ParsableCommand {
     if let loss = recovery.loss {
       let reason = recovery.openEndedLossReason ?? "entry \(loss.first) is unreadable"
       print("loss to accept      \(loss), because \(reason)")
+      print(
+        """
+        discarded           all entries in that range, even readable ones; show them with:
+                              walinspect dump \(data.path) --from \(loss.first) --payload
+        """)
     }
     print("do not restart      any of these nodes with its old data directory:")
     for member in members { print(String(repeating: " ", count: 22) + "node \(member)") }

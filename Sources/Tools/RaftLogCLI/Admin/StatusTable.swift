@@ -42,9 +42,7 @@ struct StatusTable {
         lines.append(terminal.styled(line, node["role"] == "leader" ? .heading : .plain))
       }
     }
-    let damage = nodes.flatMap(Self.damagedFiles).flatMap {
-      TextFormat.wrapped($0, width: max(terminal.width, 20))
-    }
+    let damage = nodes.flatMap(Self.damagedFiles)
     return damage.isEmpty ? lines : lines + [""] + damage
   }
 
@@ -57,10 +55,20 @@ struct StatusTable {
       }
       guard values.count == 4 else { break }
       let (file, state, entries, fault) = (values[0], values[1], values[2], values[3])
-      let range = entries == "none" ? "" : ", entries \(entries)"
-      lines.append("node \(node["id"] ?? "-"): \(file) (\(state)\(range)): \(fault)")
+      let range = entries == "none" ? "" : ", \(describe(entries: entries))"
+      let advice =
+        state == "unrepairable"
+        ? "; if no member has an intact copy, see `raftlog recover-quorum`" : ""
+      lines.append("node \(node["id"] ?? "-"): \(file) (\(state)\(range)): \(fault)\(advice)")
     }
     return lines
+  }
+
+  /// Describes a range of the form `5-9` or `5-`.
+  private static func describe(entries range: Substring) -> String {
+    let bounds = range.split(separator: "-")
+    if bounds.count == 1 { return "entries from \(bounds[0]) onward" }
+    return bounds.count == 2 && bounds[0] == bounds[1] ? "entry \(bounds[0])" : "entries \(range)"
   }
 
   private func visibleColumns(width: Int) -> [Column] {
