@@ -145,7 +145,8 @@ extension DiskState {
 }
 
 extension SplitMix64 {
-  /// Returns a random element. Unlike `randomElement`, the choice is the same in all Swift versions.
+  /// Returns a random element. Unlike `randomElement`, the choice is the same in all Swift
+  /// versions.
   package mutating func pick<Element>(from elements: [Element]) -> Element? {
     elements.isEmpty ? nil : elements[Int(next() % UInt64(elements.count))]
   }

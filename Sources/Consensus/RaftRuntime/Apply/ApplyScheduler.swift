@@ -25,6 +25,8 @@ final class ApplyScheduler: @unchecked Sendable {
   /// unapplied entry. Each batch wakes two threads, so fewer and larger batches use less CPU time.
   private static let batchInterval = Duration.milliseconds(3)
   private static let readRetryDelay = Duration.seconds(1)
+  /// How long a request waits for the repair of an entry that blocks the state machine.
+  private static let repairWait = Duration.seconds(5)
 
   /// The index of the last entry that may be applied.
   private(set) var target: LogIndex
@@ -154,7 +156,8 @@ final class ApplyScheduler: @unchecked Sendable {
   func expireWaiters(waitingSince time: Duration) {
     guard let member = context.stage.member else { return }
     let applied = member.node.applied
-    let lastReachable = unreadableIndex > applied ? applied : target
+    let (lastReachable, time) =
+      unreadableIndex > applied ? (applied, max(time, host.now - Self.repairWait)) : (target, time)
     host.execute(on: .stateMachine) { [applier] in
       applier.expireWaiters(after: lastReachable, since: time)
     }

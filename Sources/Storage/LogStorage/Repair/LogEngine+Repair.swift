@@ -78,8 +78,8 @@ extension LogEngine {
     return (record, end, first)
   }
 
-  /// Schedules dropping the ended segments that contribute no entries. A scrub cannot rebuild such a
-  /// segment, so any damage in it would remain until the next compaction.
+  /// Schedules dropping the ended segments that contribute no entries. A scrub cannot rebuild such
+  /// a segment, so any damage in it would remain until the next compaction.
   ///
   /// Does nothing while the log must keep a segment that recovery replaced with a copy.
   package mutating func dropUnneededSegments() {

@@ -42,7 +42,8 @@ extension Cluster {
   /// Simulates a power loss, in which each unsynced write may or may not survive.
   ///
   /// If `withGarbage` is set, unsynced sectors may also end up with arbitrary bytes. Garbage can
-  /// cause a loss record, so it normally requires that the cluster can continue without this member.
+  /// cause a loss record, so it normally requires that the cluster can continue without this
+  /// member.
   func cutPower(_ member: SimulatedMember, weakDirectory: Bool, withGarbage: Bool) {
     if withGarbage { members.forEach(clearDamageIfRecovered) }
     let isTolerated =

@@ -87,7 +87,8 @@ package struct ClusterPlan: Sendable {
       // Leave room for intact frames on both sides of a damaged one.
       (options.engine.segmentBytes, options.engine.initialSegmentBytes) = (64 << 10, 64 << 10)
     }
-    // Segments hold only a few frames, so the watermark needs a short interval to keep up with them.
+    // Segments hold only a few frames, so the watermark needs a short interval to keep up with
+    // them.
     options.engine.watermarkInterval = .milliseconds([2, 20, 100][Int(random.next() % 3)])
     options.raft = Self.randomRaftOptions(&random)
     options.snapshots = Self.randomSnapshotPolicy(&random)

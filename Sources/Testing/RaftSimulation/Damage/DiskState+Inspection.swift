@@ -26,7 +26,8 @@ extension DiskState {
   }
 
   /// Whether the end of the log meets the conditions for a bounded loss record: the active segment
-  /// has its full size, only zeros follow its readable frames, and the watermark is not beyond them.
+  /// has its full size, only zeros follow its readable frames, and the watermark is not beyond
+  /// them.
   var hasBoundedTail: Bool {
     guard let record = evidence()?.manifest?.state.segments.last,
       let inode = entries[record.fileName], let watermark = watermarkOrdinal(of: record)
