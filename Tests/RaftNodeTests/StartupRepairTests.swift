@@ -271,6 +271,22 @@ import Testing
     }
   }
 
+  /// The damage could hide any number of writes, including the addition of other voters.
+  @Test(arguments: [Doubt.fileIsShort, .watermarkIsMissing])
+  func apparentSoleVoterDoesNotContinueIfInDoubt(doubt: Doubt) throws {
+    let sole = try SingleNodeFixture(Self.options)
+    _ = sole.propose([Bytes("entry")])
+    try sole.flipBit(segment, at: 2 * Layout.page + Layout.frameHeader + Layout.bodyHeader)
+    if doubt == .fileIsShort {
+      try sole.disk.open(segment, .update).truncate(to: 3 * Layout.page)
+    } else {
+      try sole.disk.remove(WatermarkRecord.fileName)
+    }
+    #expect(
+      try NodeRecovery(Diagnosis(DirectoryEvidence.collect(sole.disk)), in: sole.disk).lossRecord
+        != nil)
+  }
+
   @Test func lostInitialSnapshotIsFetchedFromPeer() throws {
     let initial = status.configuration.configuration
     try fixture.disk.remove(SnapshotName(index: 0, term: 0).description)

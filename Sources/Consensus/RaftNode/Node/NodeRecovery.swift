@@ -109,7 +109,10 @@ package struct NodeRecovery: Sendable {
 
   /// Whether this node forms a quorum by itself in every configuration that may be in effect.
   private var isSoleVoter: Bool {
-    guard unknownConfigurations.isEmpty, recordedMemberCount <= configuration.members.count else {
+    // Without a recorded member count, the damaged tail may have added members.
+    guard unknownConfigurations.isEmpty, recordedMemberCount > 0,
+      recordedMemberCount <= configuration.members.count
+    else {
       return false
     }
     let hint = log.diagnosis.evidence.watermark.record?.commit ?? LogPosition()

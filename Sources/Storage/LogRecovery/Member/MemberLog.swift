@@ -163,9 +163,10 @@ package struct MemberLog: Sendable {
     if found.end.ordinal < found.durableOrdinal
       || damage.contains(where: { $0.offset ?? 0 >= found.end.offset })
     {
-      let isBounded = evidence.watermark.record != nil && active.fileBytes == record.capacity
+      let hasFullSize = active.fileBytes == record.capacity
+      let isBounded = evidence.watermark.record != nil && hasFullSize
       recordLoss(upperBound: isBounded ? found.upperBound.map { max($0, found.terms.last) } : nil)
-      isLossAmbiguous = damage.allSatisfy { $0.verdict == .ambiguousTail }
+      isLossAmbiguous = hasFullSize && damage.allSatisfy { $0.verdict == .ambiguousTail }
       discardedTail = (record.fileName, found.end.offset)
     }
     // Normal tail recovery handles a segment whose durable frames are intact.
