@@ -123,6 +123,20 @@ import Testing
         == RepairRequest(first: LogIndex(pages.lowerBound), last: LogIndex(pages.upperBound - 1)))
   }
 
+  /// The pages hold the first entry of a term and the final sync marker. The offsets are in the
+  /// frame header and the batch header.
+  @Test(arguments: [2, 4], [0, 5, 17, 64, 90]) func flippedHeaderBitDoesNotCauseLossRecord(
+    page: Int, offset: Int
+  ) throws {
+    try receive(terms: [1, 2, 3])
+    idle()
+    try fixture.flipBit(segment, at: page * Layout.page + offset)
+    try restart()
+    #expect(status.last.index == 3 && status.lossRecord == nil)
+    if page == 2 { try supply(batch(2...2, term: 2)) }
+    #expect(try corruptFindings() == [])
+  }
+
   @Test func termsAreNotGuessedAcrossTermChange() throws {
     try receive(terms: [1, 1, 2, 2])
     idle()
