@@ -31,6 +31,7 @@ import Testing
     let withoutGroup = Hello(PeerIdentity(id: 4, incarnation: UID(high: 1, low: 2)))
     var withTerm = hello()
     withTerm.observedTerm = 12
+    withTerm.acknowledgedIndex = 34
     withTerm.isRecipientRolledBack = true
     for hello in [
       hello(), hello(isBootstrapped: false, boots: 1...16), withoutGroup, withTerm, withAddress,

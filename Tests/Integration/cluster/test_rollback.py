@@ -49,6 +49,22 @@ def test_leader_warns_about_rollback_within_a_boot(cluster, follower):
     cluster.stop_and_verify()
 
 
+def test_former_leader_reports_rollback_after_losing_its_quorum(cluster, follower):
+    leader = cluster.leader()
+    backup = copy_running(follower)
+    next(node for node in cluster if node not in (leader, follower)).stop()
+    write(cluster)
+    follower.kill()
+    cluster.wait_until(lambda: cluster.current_leader() is None, "no node is leader")
+    follower.log = backup
+    follower.start()
+    cluster.wait_until(
+        lambda: "was rolled back" in follower.stderr, "the node detects the rollback"
+    )
+    follower.stop()
+    assert has_loss_record(follower)
+
+
 def test_rollback_to_an_earlier_boot_leaves_a_loss_record(cluster, follower):
     backup = copy_running(follower)
     follower.stop()

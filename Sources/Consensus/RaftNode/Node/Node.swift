@@ -353,6 +353,13 @@ extension Node {
   package var roleKind: RoleKind { core.roleKind }
   /// The loss record, which is set while this node may have lost acknowledged entries.
   package var lossRecord: LossRecord? { core.lossRecord }
+  /// Returns whether the log ends before an index that this node acknowledged in `term`, and no
+  /// loss record covers that. Only the leader of a later term can remove acknowledged entries.
+  package func hasUnrecordedLoss(of index: LogIndex, in term: Term) -> Bool {
+    guard core.term == term, core.lastPosition.index < index else { return false }
+    guard let record = core.lossRecord else { return true }
+    return record.upperBound?.index ?? .max < index
+  }
   package var commitIndex: LogIndex { core.commitIndex }
   package var lastPosition: LogPosition { core.lastPosition }
   package var firstIndex: LogIndex { engine.firstIndex }

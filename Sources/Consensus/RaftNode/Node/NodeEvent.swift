@@ -57,8 +57,8 @@ package enum NodeEvent: Sendable {
   /// during an earlier boot. If the stored term is lower, the node has lost its hard state. It
   /// saves a loss record and halts.
   case peerObservedTerm(Term)
-  /// This peer has seen a boot that is missing from this node's history. The node saves a loss
-  /// record.
+  /// A peer has seen a boot or an acknowledged entry that this data directory does not contain. The
+  /// node steps down if it leads, and writes a loss record.
   case peerObservedRollback(NodeID)
   /// Part of a large message arrived from the peer with the given ID and incarnation.
   case receivedPartialMessage(NodeID, from: UID)

@@ -22,13 +22,14 @@ package import LogFormat
 ///         68 16*b  recent boots, oldest first: counter, random value (u64 each)
 ///               2  a: length of the address
 ///               a  sender's address, UTF-8
+///               8  highest index that the recipient acknowledged in that term (version 2)
 package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68
   /// The maximum number of boots in a handshake.
   package static let bootsMax = 16
   /// The maximum encoded size in bytes.
-  package static let bytesMax = fixedBytes + 16 * bootsMax + 2 + addressBytesMax
+  package static let bytesMax = fixedBytes + 16 * bootsMax + 2 + addressBytesMax + 8
   /// The maximum length of the address in bytes. A longer address is omitted from the handshake,
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
@@ -45,6 +46,8 @@ package struct Hello: Hashable, Sendable {
   /// A node persists a term before sending messages in it. If the recipient's stored term is lower
   /// than this value, the recipient has therefore lost its hard state, including its vote.
   package var observedTerm: Term
+  /// The highest index that the recipient acknowledged to the sender in `observedTerm`, or 0.
+  package var acknowledgedIndex: LogIndex = 0
   /// Whether the recipient's handshake lacks a boot in which the sender has reached it. A reply
   /// with this flag rejects the connection.
   package var isRecipientRolledBack = false
@@ -83,6 +86,7 @@ package struct Hello: Hashable, Sendable {
     }
     writer.u16(UInt16(address.utf8.count))
     for byte in address.utf8 { writer.u8(byte) }
+    if versions.upperBound >= 2 { writer.u64(acknowledgedIndex) }
     let checksum = writer.crc32c(4..<writer.count)
     writer.replace(at: 0, with: checksum)
     return writer.finish()
@@ -120,6 +124,7 @@ package struct Hello: Hashable, Sendable {
     }
     let length = Int(try reader.u16())
     let text = Bytes(copying: try reader.span(length))
+    if newest >= 2 { acknowledgedIndex = try reader.counter() }
     guard reader.remaining == 0, length <= Self.addressBytesMax,
       let address = String(validating: text.array, as: UTF8.self)
     else { throw FormatError(.inconsistent, "handshake has an invalid address", at: reader.offset) }

@@ -15,6 +15,8 @@ package struct PeerRegistry: Sendable {
     var confirmedBoot: Boot?
     /// The highest term received from the peer.
     var term: Term = 0
+    /// The highest index that the peer acknowledged in `term`.
+    var acknowledgedIndex: LogIndex = 0
   }
 
   /// One record per incarnation, ordered from the oldest handshake to the newest.
@@ -70,9 +72,22 @@ package struct PeerRegistry: Sendable {
 
   /// Records the term of a message from a peer, if it is the highest so far. The peer must have
   /// persisted this term before sending the message.
-  package mutating func recordTerm(_ term: Term, from incarnation: UID) {
+  package mutating func recordTerm(
+    _ term: Term, acknowledging index: LogIndex = 0, from incarnation: UID
+  ) {
     guard let i = peers.lastIndex(where: { $0.incarnation == incarnation }) else { return }
-    peers[i].term = max(peers[i].term, term)
+    if term > peers[i].term { (peers[i].term, peers[i].acknowledgedIndex) = (term, 0) }
+    if term == peers[i].term, index > peers[i].acknowledgedIndex {
+      peers[i].acknowledgedIndex = index
+    }
+  }
+
+  /// Returns the highest index that an incarnation acknowledged in its observed term.
+  ///
+  /// Unlike the leader's progress, this survives stepping down. A leader loses its quorum if its
+  /// only up-to-date follower is stopped and rolled back, which is when the rollback matters most.
+  package func acknowledgedIndex(from incarnation: UID) -> LogIndex {
+    peers.last { $0.incarnation == incarnation }?.acknowledgedIndex ?? 0
   }
 
   /// Returns the highest term received from an incarnation, or 0 if none is recorded.

@@ -160,7 +160,7 @@ final class NodeReporter: @unchecked Sendable {
 
   func rolledBack(witness: NodeID) {
     logger.error(
-      "data directory was rolled back; a peer has seen a boot that it does not record",
+      "data directory was rolled back; a peer has seen a boot or an entry that it does not record",
       metadata: [
         "peer": "\(witness)", "action": "replace this member with `raftlog members replace`",
       ])

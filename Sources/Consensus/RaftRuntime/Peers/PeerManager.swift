@@ -100,6 +100,7 @@ extension PeerManager: PeerDelegate {
   func handshakeReply(to hello: Hello) -> Hello {
     var reply = self.hello
     reply.observedTerm = registry.observedTerm(from: hello.identity.incarnation)
+    reply.acknowledgedIndex = registry.acknowledgedIndex(from: hello.identity.incarnation)
     reply.isRecipientRolledBack = registry.isRolledBack(hello)
     return reply
   }
@@ -121,7 +122,11 @@ extension PeerManager: PeerDelegate {
     if addresses.isConfigured(address) {
       registry.confirmBoot(of: hello)
       if let member, member.node.incarnation(of: address.id) != nil {
-        if hello.isRecipientRolledBack { context?.step(.peerObservedRollback(address.id)) }
+        if hello.isRecipientRolledBack
+          || member.node.hasUnrecordedLoss(of: hello.acknowledgedIndex, in: hello.observedTerm)
+        {
+          context?.step(.peerObservedRollback(address.id))
+        }
         if hello.observedTerm > 0 { context?.step(.peerObservedTerm(hello.observedTerm)) }
       }
     }
@@ -163,7 +168,14 @@ extension PeerManager: PeerDelegate {
       // Record the peer's term. Later handshakes report it back to the peer, which halts if its
       // stored term is lower. Cap the value at this node's term, so that a higher term that this
       // node did not adopt cannot halt the peer.
-      registry.recordTerm(min(packet.envelope.term, member.node.term), from: incarnation)
+      let (envelope, term) = (packet.envelope, member.node.term)
+      var acknowledged: LogIndex = 0
+      if case .appendReply(let reply) = envelope.message, case .matched(let index) = reply.result,
+        member.node.roleKind == .leader
+      {
+        acknowledged = min(index, member.node.lastPosition.index)
+      }
+      registry.recordTerm(min(envelope.term, term), acknowledging: acknowledged, from: incarnation)
     }
   }
 
