@@ -80,7 +80,11 @@ extension Node {
     while let target = fileScrubber.dequeue() {
       if case .metadata(let file) = target {
         scrub(file, wasRewritten: false)
-      } else if let name = snapshots.fallback(logStart: core.terms.firstIndex) {
+        continue
+      }
+      // A crash can leave obsolete snapshots behind, which no scrub would verify.
+      snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
+      if let name = snapshots.fallback(logStart: core.terms.firstIndex) {
         fileScrubber.state = .scrubbingFallback(name)
         effects.append(.scrubFiles(.fallbackSnapshot(name, group: group)))
       }
