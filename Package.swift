@@ -166,3 +166,20 @@ if Context.environment["RAFTLOG_FUZZ"] == "1" {
     fuzzer("FuzzInspect", "LogInspection"), fuzzer("FuzzCommands", "RESPKeyspace"),
   ]
 }
+
+// SwiftPM rebuilds a module only if one of its direct dependencies changes. After a change to the
+// layout of a type, an incremental build would link stale code and crash. Make every indirect
+// dependency on a target of this package a direct one. Targets are listed after their dependencies.
+var localDependencies: [String: Set<String>] = [:]
+for target in package.targets {
+  var direct: Set<String> = []
+  for dependency in target.dependencies {
+    switch dependency {
+    case .byNameItem(let name, _), .targetItem(let name, _): direct.insert(name)
+    default: break
+    }
+  }
+  let all = direct.union(direct.flatMap { localDependencies[$0] ?? [] })
+  target.dependencies += all.subtracting(direct).sorted().map { .target(name: $0) }
+  localDependencies[target.name] = all
+}
