@@ -97,6 +97,9 @@ extension Node {
   /// Removes segments from the scrub queue if they have been replaced or the log no longer needs
   /// them.
   private mutating func removeObsoleteSuspects() {
+    // This runs in every step of a scrub, so avoid visiting all segments unless they have changed.
+    guard segmentScrubber.checkedManifestEdit != engine.manifestEdit else { return }
+    segmentScrubber.checkedManifestEdit = engine.manifestEdit
     let manifest = engine.manifest
     let needed = Set(manifest.segments.filter(manifest.needs).map(\.uid))
     while let i = segmentScrubber.suspects.firstIndex(where: { !needed.contains($0.segment) }) {

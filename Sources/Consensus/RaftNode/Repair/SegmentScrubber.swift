@@ -17,6 +17,9 @@ struct SegmentScrubber {
   /// The period in which every segment is scrubbed once, or `nil` to disable periodic scrubs.
   private let cycle: Duration?
   private var nextScrubTime: Duration?
+  /// The manifest edit with which all queued segments were last compared, or `nil` if a segment has
+  /// been queued since.
+  var checkedManifestEdit: UInt64?
   /// The segment that the periodic scrub queued most recently.
   private var lastScheduled: (firstIndex: LogIndex, sequence: UInt64)?
   /// A random value that selects the segment at which periodic scrubbing starts. If scrubbing
@@ -59,6 +62,7 @@ struct SegmentScrubber {
     if let i = suspects.firstIndex(where: { $0.segment == segment.uid }) {
       suspects[i].requiredIndex = requiredIndex ?? suspects[i].requiredIndex
     } else {
+      checkedManifestEdit = nil
       suspects.append(
         SuspectSegment(segment: segment.uid, file: segment.fileName, requiredIndex: requiredIndex))
     }

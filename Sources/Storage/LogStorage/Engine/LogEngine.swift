@@ -126,6 +126,8 @@ package struct LogEngine: ~Copyable {
     // arrays, even if the caller reads a single field.
     _read { yield manifestWriter.state }
   }
+  /// The number of the last durable manifest edit.
+  package var manifestEdit: UInt64 { manifestWriter.editNumber }
   package var group: UID { manifestWriter.state.group }
   package var firstIndex: LogIndex { terms.firstIndex }
   /// The index of the last accepted entry, which may not be written yet.
