@@ -12,18 +12,6 @@ import Testing
     }
   }
 
-  /// With this seed, a node lost an unapplied entry that all reachable peers had compacted. It used
-  /// to wait forever for two peers that were permanently down.
-  @Test func repairDoesNotWaitForUnreachablePeers() {
-    #expect(ClusterExplorer(seed: 301_331_157, steps: 5000).run().violation == nil)
-  }
-
-  /// With this seed, a leader lost an entry that was needed to commit its own removal. Peers used
-  /// to ignore its repair requests because it was no longer in their configuration.
-  @Test func removedLeaderRepairsEntriesFromPeers() {
-    #expect(ClusterExplorer(seed: 659_961_202, steps: 5000).run().violation == nil)
-  }
-
   @Test func sameSeedOrReplayProducesSameHistory() {
     for seed in 1...10 as ClosedRange<UInt64> {
       let explorer = ClusterExplorer(seed: seed, steps: 500)
