@@ -8,7 +8,7 @@ NAME.patch starts with a description and one or more commands, each of which mus
 
 The script works on a copy of the working tree, where every command must first pass unmutated.
 With the mutation, it must report a failure or trap. A build error, a timeout or a failure without
-a message does not count. Running all mutations takes about two hours.
+a message does not count. Running all mutations takes hours.
 
 environment:
   LIMIT      timeout of each command in seconds (default: 1800)

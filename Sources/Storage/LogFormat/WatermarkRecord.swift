@@ -35,7 +35,7 @@ package struct WatermarkRecord: Hashable, Sendable {
   package var segment = UID(high: 0, low: 0)
   /// The ordinal through which the frames of `segment` are durable.
   package var ordinal: UInt32 = 0
-  /// The last entry of the log after the frame with `ordinal`.
+  /// The log's last entry as of the frame with `ordinal`.
   package var last = LogPosition()
   /// The last entry that was both committed and locally durable. Zero in a standalone log.
   package var commit = LogPosition()

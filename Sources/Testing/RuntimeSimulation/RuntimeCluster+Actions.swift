@@ -54,7 +54,8 @@ extension RuntimeCluster {
     for node in nodes.nodes { nodes[diskOf: node].capacity = nil }
   }
 
-  /// Runs until the end of the event in which a node performs one of its next disk mutations.
+  /// Picks one of a node's next disk mutations, and runs until the event that performs it has
+  /// finished.
   ///
   /// - Returns: The state of the disk before that mutation, or nil if the node stayed idle. The
   ///   node learns the result of a disk job in a later event, so a crash may return to this state.

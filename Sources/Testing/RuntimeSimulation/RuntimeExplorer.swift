@@ -40,7 +40,7 @@ package struct RuntimeExplorer {
     return oracle.result
   }
 
-  /// Shrinks a failing run by removing each action without which it still fails.
+  /// Shrinks a failing run by removing the actions that are not needed for the failure.
   package func shrunk() -> [RuntimeAction] {
     var kept = actions
     for index in actions.indices.reversed() {

@@ -19,8 +19,8 @@ final class RuntimeOracle: @unchecked Sendable {
     case unknown
   }
 
-  /// The limit on a key's writes that are pending or have an unknown outcome. A new key replaces a
-  /// key that reaches it, because the checker's running time is exponential in this number.
+  /// The limit on a key's writes that are pending or have an unknown outcome. A key that reaches
+  /// the limit is replaced, because the checker's running time is exponential in this number.
   private static let unresolvedWritesMax = 6
 
   let world: SimulatedWorld

@@ -76,7 +76,7 @@ def start_recovered(node):
 
 
 def recover_accepting_loss(node):
-    """Checks that recovery needs the range that the dry run prints, and starts the new cluster."""
+    """Checks that the loss printed by the dry run must be accepted, then starts the cluster."""
     before = node.log.fingerprint()
     plan = recover_quorum(node).stdout
     loss, first = re.search(r"--accept-loss ((\d+)\S*)", plan).groups()

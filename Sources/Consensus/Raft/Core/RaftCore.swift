@@ -216,10 +216,10 @@ public struct RaftCore: ~Copyable {
   /// Deletes a leader's unreadable entry if a quorum does not have it. The leader could otherwise
   /// never commit again, because it cannot replicate the entry.
   ///
-  /// The first commit of an entry uses the configuration before that entry or its direct successor,
-  /// and their quorums intersect. The members replied in this term, so an earlier leader can no
-  /// longer give them the entry. The node steps down so that it does not reuse the indices in the
-  /// same term.
+  /// The quorum is counted in the configuration that precedes the entry. The entry could only have
+  /// been committed in that configuration or the next, and the quorums of the two intersect.
+  /// `members` replied in this term, so they can no longer accept the entry from an earlier leader.
+  /// The node steps down so that it does not reuse the indices in the same term.
   private mutating func discardIfUncommitted(_ index: LogIndex, absentFrom members: Set<UID>) {
     guard role.kind == .leader, index > server.log.commit, index <= server.log.last.index else {
       return

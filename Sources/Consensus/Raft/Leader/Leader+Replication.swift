@@ -118,8 +118,9 @@ extension Leader {
   /// The request's previous index is `next - 1`. If an earlier message with entries was lost, the
   /// follower fails the consistency check, and its rejection makes the leader resend the entries.
   mutating func sendHeartbeat(_ i: Int, _ server: inout ServerState) {
-    // If the previous entry was compacted, check that a restarted follower still has the entry that
-    // it acknowledged. Otherwise use index 0, which matches every log.
+    // If the previous entry was compacted, use the last entry that the follower acknowledged before
+    // it restarted, to check that it still has that entry. If there is no such entry, use index 0,
+    // which matches every log.
     let previous =
       server.log.position(at: peers[i].next - 1) ?? peers[i].acknowledgedBeforeBoot ?? LogPosition()
     let request = AppendRequest(
@@ -178,7 +179,8 @@ extension Leader {
       // This is the first reply from the follower's current boot. The request did not carry that
       // boot, so the follower ignored it. Probe again with the new boot.
       peers[i].lastContact = server.now
-      // Entries that are not cached may be sent as a file, which would hide a loss. Check first.
+      // Entries that are not cached may be sent as a file, which would not reveal that the follower
+      // has lost entries. Check its log with a heartbeat first.
       if peers[i].acknowledged != nil,
         peers[i].next < max(server.log.tail.firstIndex, server.log.compacted + 1)
       {

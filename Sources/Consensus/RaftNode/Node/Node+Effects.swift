@@ -51,7 +51,8 @@ extension Node {
       writes.dropHeldMessages()
       receiver.dropReply()
       if case .voteLost(let observed, _) = reason {
-        // The peers forget the evidence when they restart, so it must outlive this process.
+        // Save a loss record before halting. Peers keep the observed term only in memory, so they
+        // may be unable to report the rollback again.
         let record = LossRecord(term: observed, upperBound: nil).merged(with: core.lossRecord)
         let ticket = submit { (engine) throws(LogError) in try engine.save(lossRecord: record) }
         pendingHalt = ticket.map { (reason, $0) }

@@ -53,7 +53,7 @@ package struct Node: ~Copyable {
   private var isClosing = false
   /// The first fatal storage error of this step. `pollStorage` passes it to the core.
   var pendingFailure: LogError?
-  /// A halt that the driver learns of only when the request with `ticket` is durable.
+  /// A halt to report to the driver once the request with `ticket` is durable.
   var pendingHalt: (reason: HaltReason, ticket: Ticket)?
   /// Whether a peer has reported a rollback during this boot.
   private var isRollbackKnown = false

@@ -68,8 +68,9 @@ package struct OpenedNode: ~Copyable {
   ///   - now: The current time, on the monotonic clock used for `Node.step`.
   package consuming func start(applied: LogIndex, seed: UInt64, at now: Duration) -> Node {
     let info = snapshotIndex > 0 ? snapshot?.info : nil
-    // A state machine that persists its state may be ahead of a damaged log. The node then counts
-    // from the snapshot, and the state machine skips the entries that it has already applied.
+    // A state machine that persists its state may be ahead of a damaged log. The node then delivers
+    // entries from the snapshot onward, and the state machine skips the entries that it has already
+    // applied.
     var lossRecord = engine.lossRecord
     let members = (configurations.last ?? baseConfiguration).configuration.members
     if applied > engine.lastIndex, engine.lastIndex > 0, members.count > 1,

@@ -130,7 +130,7 @@ package struct NodeRecovery: Sendable {
   private mutating func collectFindings() {
     findings = log.diagnosis.findings
     if log.isRebuilt {
-      // These verdicts compare a file with the old manifest, and the rebuilt log keeps the file.
+      // These verdicts depend on the old manifest. Drop them for files that the rebuilt log keeps.
       let kept = Set(log.sources.map(\.fileName))
       let obsolete: [Verdict] = [.ambiguousTail, .dataAfterClose, .orphan, .unsealed]
       findings.removeAll { kept.contains($0.file) && obsolete.contains($0.verdict) }

@@ -47,8 +47,8 @@ extension Node {
         || segmentScrubber.suspects.contains { $0.missing?.last?.upperBound ?? 0 > applied })
   }
 
-  /// Returns whether the node has yet to verify or replace the data that a finding of its recovery
-  /// refers to.
+  /// Returns whether the data affected by a recovery finding still awaits verification or
+  /// replacement.
   package func isRepairing(_ finding: Finding) -> Bool {
     if finding.verdict.severity >= .corrupt, lossRecord != nil || memberCount == 0 { return true }
     return segmentScrubber.suspects.contains { $0.file == finding.file }

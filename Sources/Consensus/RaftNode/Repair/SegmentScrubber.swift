@@ -206,8 +206,8 @@ struct RepairFetch {
   private(set) var batches: [StoredBatch] = []
   /// The peers that were sent a request for the first missing range, in order.
   private(set) var queriedPeers: [NodeID] = []
-  /// The incarnations that do not have the first missing entry and have lost no entries, with the
-  /// term in which each one replied.
+  /// The term in which each peer replied that it lacks the first missing entry, keyed by
+  /// incarnation. Peers that may have lost entries are excluded.
   private(set) var absenceTerms: [UID: Term] = [:]
   /// The corrupt batches whose intact entries are taken from the local file.
   private let partial: [ClosedRange<LogIndex>]

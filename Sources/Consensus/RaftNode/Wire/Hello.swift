@@ -48,8 +48,8 @@ package struct Hello: Hashable, Sendable {
   package var observedTerm: Term
   /// The highest index that the recipient acknowledged to the sender in `observedTerm`, or 0.
   package var acknowledgedIndex: LogIndex = 0
-  /// Whether the recipient's handshake lacks a boot in which the sender has reached it. A reply
-  /// with this flag rejects the connection.
+  /// Whether the recipient's boot history omits a boot that the sender saw earlier. A reply with
+  /// this flag rejects the connection.
   package var isRecipientRolledBack = false
   /// The sender's address, or an empty string. A recipient that has no address for the sender uses
   /// this one to connect back.

@@ -84,8 +84,9 @@ package struct PeerRegistry: Sendable {
 
   /// Returns the highest index that an incarnation acknowledged in its observed term.
   ///
-  /// Unlike the leader's progress, this survives stepping down. A leader loses its quorum if its
-  /// only up-to-date follower is stopped and rolled back, which is when the rollback matters most.
+  /// Unlike the leader's progress, this survives stepping down. That matters when the only
+  /// up-to-date follower is stopped and rolled back, because the leader may lose its quorum before
+  /// the follower returns.
   package func acknowledgedIndex(from incarnation: UID) -> LogIndex {
     peers.last { $0.incarnation == incarnation }?.acknowledgedIndex ?? 0
   }

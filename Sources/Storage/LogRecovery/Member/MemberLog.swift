@@ -25,7 +25,7 @@ package struct MemberLog: Sendable {
   package private(set) var loss: LossRecord?
   /// Whether the loss consists only of an ambiguous tail, which may never have been synced.
   package private(set) var isLossAmbiguous = false
-  /// Whether the log starts later than the newest valid snapshot ends.
+  /// Whether there is a gap between the newest valid snapshot and the start of the log.
   package private(set) var isSnapshotMissing = false
 
   /// The new manifest. If it has no active segment, recovery adds one.
@@ -151,8 +151,8 @@ package struct MemberLog: Sendable {
       $0.file == record.fileName && $0.verdict.severity >= .corrupt
     }
     guard !damage.isEmpty else {
-      // A crash cannot erase the header. Whatever did may also have erased frames that the
-      // watermark does not cover yet.
+      // A crash cannot erase the header. The fault that erased it may also have erased frames that
+      // the watermark does not cover yet.
       if active.isHeaderErased, scan.end.ordinal == 0, !state.isClosed {
         recordLoss(upperBound: nil)
         isLossAmbiguous = true
@@ -185,8 +185,9 @@ package struct MemberLog: Sendable {
       termMax: vote.state.term)
   }
 
-  /// Removes the damaged segments that the log does not need, and lets the scrubber rebuild the
-  /// others. The scrubber would otherwise wait for a seal that cannot be written.
+  /// Removes the damaged segments that the log does not need, and marks the other unsealed ones as
+  /// abandoned. The scrubber can then rebuild them without waiting for a seal that cannot be
+  /// written.
   private mutating func prepareDamagedSegments() {
     let damaged = Set(
       diagnosis.findings.filter { $0.verdict.preventsOpen || $0.failure != nil }.map(\.file))

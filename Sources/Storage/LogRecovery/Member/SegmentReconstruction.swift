@@ -23,8 +23,8 @@ struct SegmentReconstruction {
   private(set) var durableOrdinal: UInt32
   /// The highest manifest edit number that a frame references.
   private(set) var manifestEdit: UInt64 = 0
-  /// A position at or after the log's last entry before the damage, or `nil` unless the last write
-  /// is recognizable and only zeros follow it.
+  /// An upper bound on where the log ended before it was damaged. It is set only if the last write
+  /// is recognizable and nothing but zeros follows it.
   private(set) var upperBound: LogPosition?
 
   /// The metadata of a frame, without its payloads.

@@ -89,8 +89,8 @@ public struct EngineOptions: Sendable {
   /// that is larger.
   ///
   /// Actual disk usage can be higher. The quota does not limit the data that crash recovery copies
-  /// (at most one segment), the temporary file of a manifest rewrite or a repair, or the `quarantine/`
-  /// directory, which the log never empties.
+  /// (at most one segment), the temporary file of a manifest rewrite or a repair, or the
+  /// `quarantine/` directory, which the log never empties.
   public var bytesMax: Int?
   /// How long the log must be idle after a sync before it writes a sync marker. Must be positive.
   /// The default is 5 ms.

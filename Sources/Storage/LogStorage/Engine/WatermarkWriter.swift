@@ -71,7 +71,7 @@ struct WatermarkWriter: ~Copyable {
 
   /// Schedules a retry if `retries` is true.
   ///
-  /// - Returns: Whether the previous write had succeeded, in which case the caller reports the failure.
+  /// - Returns: `true` for the first of consecutive failures, which the caller should report.
   mutating func didFail(now: Duration, retries: Bool) -> Bool {
     // The retry uses the same slot, because the other one holds the only valid record.
     record.generation = durableGeneration

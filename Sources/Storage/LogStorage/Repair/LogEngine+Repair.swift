@@ -101,7 +101,8 @@ extension LogEngine {
   /// - Returns: `false` if the log would exceed its quota even without the corrupt file.
   package mutating func writeReplacement(_ segment: RebuiltSegment, for corruptUID: UID) -> Bool {
     precondition(pendingReplacement == nil, "a segment replacement is already pending")
-    // The corrupt file leaves the log. A log at its quota may be unable to compact until then.
+    // Count the corrupt file's space as free. Otherwise a log at its quota could be stuck, because
+    // compaction may have to wait for this repair.
     let corrupt = manifest.segments.first { $0.uid == corruptUID }
     let freedBytes = corrupt.map { $0.seal?.size ?? $0.capacity } ?? 0
     guard segment.record.capacity - freedBytes <= max(remainingQuota, 0) else { return false }

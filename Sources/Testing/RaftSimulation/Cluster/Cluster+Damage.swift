@@ -127,7 +127,8 @@ extension Cluster {
     if snapshotIndex == nil, damage.changes.contains(where: { SnapshotName($0.file) != nil }) {
       return
     }
-    // A scan cannot see that the end of a file was lost, but the running node will write after it.
+    // A file whose end was overwritten can pass the scan below. It is still damaged, because the
+    // running node will append after the lost data.
     if member.damagedBoot == member.boot, damage.changes.contains(where: { $0.remains(in: state) })
     {
       return
@@ -140,8 +141,8 @@ extension Cluster {
   }
 
   /// Returns whether the member's log has a destroyed entry that the cluster is not required to
-  /// recover: no peer has an intact copy, and the peers that can elect a leader without it are not
-  /// a quorum.
+  /// recover. This means that no peer has an intact copy, and that too few members lack the entry
+  /// to elect a leader without it.
   func hasIrreplaceableEntry(_ member: SimulatedMember) -> Bool {
     guard let destroyed = member.damage?.destroyedEntries, !destroyed.isEmpty else { return false }
     let configuration = member.configuration

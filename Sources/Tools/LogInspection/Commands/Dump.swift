@@ -68,7 +68,7 @@ private struct SegmentPrinter {
   private var previousChecksum: UInt32
 
   private static let format = "walinspect.dump/1"
-  /// The number of bytes that the text shows of each argument without `--payload`.
+  /// Without `--payload`, text output truncates each argument to this many bytes.
   private static let argumentBytesMax = 64
 
   init(
