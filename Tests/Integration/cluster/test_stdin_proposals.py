@@ -37,7 +37,7 @@ class Boot:
 
 
 def check_acknowledgements(boots, entries, first):
-    """Compares the acknowledgements from index `first` on with the entries from that index on."""
+    """Checks the acknowledgements against `entries`, which start at index `first`."""
     log = dict(enumerate(entries, first))
     count = 0
     for boot in boots:

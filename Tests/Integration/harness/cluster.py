@@ -75,7 +75,7 @@ class Node:
 
     @property
     def member(self):
-        """This node as `--peers` and `raftlog members` take it."""
+        """This node as `ID=HOST:PORT`, for `--peers` and `raftlog members`."""
         return f"{self.id}={self.peer_address}"
 
     @property
@@ -286,7 +286,7 @@ class Cluster:
         return self.wait_until(common_index, "all nodes have applied the same index").pop()
 
     def log_difference(self, through=1):
-        """None if the logs match wherever they overlap, up to index `through` at least."""
+        """Returns the first diff that fails or ends before index `through`, or None."""
         first, *others = self.nodes
         for other in others:
             diff = walinspect("diff", "--json", first.log, other.log, status=None)

@@ -166,8 +166,9 @@ extension Cluster {
   /// log.
   ///
   /// Nodes that are down or have a permanent fault are excluded. Unless `ignoringDataLoss` is
-  /// `true`, so are nodes that have a loss record or were wiped after they joined the
-  /// configuration.
+  /// `true`, two more rules apply. A node that was wiped after it joined the configuration is
+  /// excluded. A node with a loss record cannot campaign, and votes only if the candidate's log
+  /// reaches the record's upper bound.
   private func hasElectableNode(ignoringDataLoss: Bool) -> Bool {
     let healthy = members.filter { $0.isUp && $0.permanentFault == nil }
     return healthy.contains { candidate in
