@@ -69,7 +69,11 @@ enum CostWorkload: String, CaseIterable, ExpressibleByArgument {
 
   private func append(_ entries: Int, batch: Int, _ path: String) throws {
     let payloads = Payloads.random(count: batch, bytes: 1 << 10)
-    let log = try SegmentedLog.open(path)
+    // This log uses the real clock, so the number of watermark writes would depend on the speed of
+    // the host. The cluster workloads include those writes, in simulated time.
+    var options = LogOptions()
+    options.engine.watermarkInterval = .seconds(3600)
+    let log = try SegmentedLog.open(path, options: options)
     for _ in 0..<entries / batch { try log.appendBlocking(contentsOf: payloads) }
     try blocking { try await log.close() }
   }
