@@ -75,7 +75,8 @@ def pytest_runtest_makereport(item):
 
 
 def interrupt(*_):
-    # Killing the programs first ends the client threads that a test joins while it unwinds.
+    # Kill the programs first. An interrupted test waits for its client threads, which may be
+    # blocked until those programs exit.
     kill_process_groups()
     raise KeyboardInterrupt
 
@@ -150,19 +151,19 @@ def log(scratch):
 
 @pytest.fixture
 def cluster():
-    """A cluster without nodes. Call `start`."""
+    """Returns a cluster that has no nodes until the test calls `start`."""
     return Cluster()
 
 
 @pytest.fixture
 def keys(cluster, seed):
-    """Writes keys to `cluster`, and checks later that none was lost."""
+    """Returns a `Keys` object, with which a test writes keys and checks that none was lost."""
     return Keys(cluster, random.Random(seed))
 
 
 @pytest.fixture(scope="session")
 def inject(session_directory):
-    """Creates a `Fault`: `inject(directory, "pwrite", "EIO", nth=3)`."""
+    """Returns a function that creates a `Fault`, as in `inject(path, "pwrite", "EIO", nth=3)`."""
     if sys.platform != "linux":
         pytest.skip("needs Linux")
     return functools.partial(Fault, compile_fault_library(session_directory))
@@ -181,13 +182,20 @@ def rng(seed, request):
 
 @pytest.fixture
 def scale(pytestconfig):
-    """Chooses a workload size by tier: `scale(1_000, extended=50_000)`."""
+    """Returns a function that chooses the size of a workload.
+
+    For example, `scale(10, extended=50)` returns 50 with `--extended`, and 10 otherwise.
+    """
     return lambda default, extended: extended if pytestconfig.option.extended else default
 
 
 @pytest.fixture
 def rounds(pytestconfig, scale, capsys):
-    """Counts from 1 to `--rounds` and shows progress: `for number in rounds(10, extended=30)`."""
+    """Returns a function that yields round numbers, starting at 1, and shows the progress.
+
+    For example, `rounds(10, extended=30)` counts to 30 with `--extended`, and to 10 otherwise. The
+    `--rounds` option overrides both numbers.
+    """
 
     def show(text):
         with capsys.disabled():

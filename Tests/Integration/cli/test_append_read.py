@@ -14,7 +14,7 @@ from harness.sample import numbers
 
 INDEX_MAX = 2**64 - 1
 
-# An empty line, a carriage return, a NUL byte and a last line without a newline.
+# This input has an empty line, a carriage return, a NUL byte and a last line without a newline.
 UNUSUAL_LINES = "a\n\nb\r\nc\0d\nlast"
 
 

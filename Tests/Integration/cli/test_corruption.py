@@ -218,7 +218,7 @@ class TestMissingManifest:
 
 
 def header_checksum(file):
-    """The CRC32C of bytes 12 to 511, as a file header stores it at byte 8."""
+    """Returns the CRC32C of bytes 12 to 511, encoded as it is stored at byte 8 of the file."""
     crc = 0xFFFFFFFF
     for byte in file.read_bytes()[12:512]:
         crc ^= byte

@@ -43,7 +43,10 @@ def requests(node):
 
 
 def forge(file, offset):
-    """Changes five bytes without changing any checksum, by adding the CRC32C polynomial."""
+    """Changes five bytes but keeps their checksums valid. A second call restores them.
+
+    XORing data with the CRC32C polynomial does not change its checksum.
+    """
     value = int.from_bytes(file.read_bytes()[offset : offset + 5], "little")
     overwrite(file, offset, (value ^ 0x105EC76F1).to_bytes(5, "little"))
 

@@ -24,7 +24,7 @@ def detached(intact):
 
 @pytest.fixture
 def log_with_empty_segment():
-    """The first entry does not fit into the first segment, which is sealed empty."""
+    """Returns a log whose first segment was sealed empty because the first entry did not fit."""
     log = Log("log")
     log.append([], "--segment-bytes", 16384)
     log.append(["x" * 80_000], "--segment-bytes", 16384, "--codec", "none")

@@ -10,7 +10,7 @@ import pytest
 from harness.output import has_line, quiet
 from harness.process import TIMEOUT, Exit, run, spawn, wait_until, walinspect
 
-# A shell reports both as 143.
+# A program may die from SIGTERM or handle it and exit with 143. A shell reports both as 143.
 TERMINATED = (-signal.SIGTERM, 128 + signal.SIGTERM)
 
 

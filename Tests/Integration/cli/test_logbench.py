@@ -27,7 +27,10 @@ def logbench(arguments, status=Exit.OK):
 
 
 def check_cluster(arguments, is_expected, status=Exit.OK):
-    """Retries once, because a leader change on a busy host fails the requests in flight."""
+    """Runs `logbench cluster` and checks its result.
+
+    A failed run is retried once, because a leader change on a busy host fails pending requests.
+    """
     for _ in range(2):
         result = logbench(f"{CLUSTER} {arguments}", status=None)
         if result.status == status and is_expected(result):

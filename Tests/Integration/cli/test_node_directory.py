@@ -12,7 +12,7 @@ from harness.process import TIMEOUT, Exit, run, spawn, wait_until
 
 @pytest.fixture
 def serve(log):
-    """Builds the command line of a single-node cluster on `log`."""
+    """Returns a function that builds the command to serve `log` as a single-node cluster."""
     address = f"{HOST}:{free_port()}"
     return lambda id=1: ["raftlog", "serve", "--id", id, "--data", log, f"--peers={id}={address}"]
 

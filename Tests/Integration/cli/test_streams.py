@@ -12,12 +12,15 @@ from harness.process import TIMEOUT, Exit, raftlog, run, spawn
 
 
 def closed(first, last):
-    """Options that start a program without these file descriptors."""
+    """Returns `run` options that close descriptors `first` through `last` in the program."""
     return {"preexec_fn": lambda: os.closerange(first, last + 1)}
 
 
 def unwritable(stream, descriptor):
-    """Runs a test with `streams` that close an output stream, and that make it fail with ENOSPC."""
+    """Runs a test twice: once with the stream closed, and once with it writing to /dev/full.
+
+    The test receives the options for `run` in its `streams` parameter.
+    """
     full = pytest.param({stream: "/dev/full"}, marks=pytest.mark.linux)
     cases = [closed(descriptor, descriptor), full]
     return pytest.mark.parametrize("streams", cases, ids=["closed", "full"])

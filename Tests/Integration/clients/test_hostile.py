@@ -1,4 +1,4 @@
-"""A cluster stays available and consistent, in bounded memory, with hostile clients and peers."""
+"""Hostile clients and peers cannot cause an outage, inconsistency or unbounded memory use."""
 
 import contextlib
 import resource
@@ -34,7 +34,7 @@ def split_frames(data):
 
 
 def handshake(connection, hello):
-    """The node's own hello frame, or None if it rejects `hello`."""
+    """Sends `hello` and returns the node's own hello frame, or None if the node rejects it."""
     connection.try_send(hello)
     header = connection.reader.read(HEADER.size)
     if len(header) < HEADER.size:

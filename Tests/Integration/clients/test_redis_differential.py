@@ -22,7 +22,8 @@ IDS = [
 ]
 OPTIONS = b"NX XX GET MAXLEN MINID = LIMIT COUNT STREAMS NOMKSTREAM ASYNC SYNC GROUP NOACK".split()
 COUNTS = b"0 1 2 3 -1 x 100".split()
-# Repetition adds weight. NOPE is an unknown command. ANY stands for arbitrary arguments.
+# Repeated names are chosen more often. NOPE is an unknown command. ANY is replaced by a real
+# command with arbitrary arguments.
 NAMES = (
     b"GET SET SET GETSET SETNX DEL EXISTS INCR DECR INCRBY DECRBY APPEND STRLEN MGET MSET TYPE "
     b"DBSIZE FLUSHALL XADD XADD XADD XADD XLEN XRANGE XRANGE XREVRANGE XREAD XREAD XTRIM MULTI "
@@ -131,7 +132,8 @@ def test_random_commands_get_the_same_replies_as_from_redis(cluster, redis_port,
         for number, (command, expected, actual) in enumerate(zip(commands, from_redis, from_node)):
             may_differ = False
             if command[0] == b"XREAD":
-                # Redis accepts `+` only since 7.4, and may report the other one of two errors.
+                # Redis accepts the ID `+` only since version 7.4. Also, if a command has two
+                # errors, Redis and the node may each report a different one.
                 may_differ = b"+" in command or expected[:1] == actual[:1] == b"-"
                 xread_is_queued |= actual == b"+QUEUED\r\n"
             elif command[0] in (b"EXEC", b"DISCARD"):

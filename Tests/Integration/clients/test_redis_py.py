@@ -1,4 +1,7 @@
-"""Compatibility with redis-py. In each scenario, `node()` returns a client of the next node."""
+"""Checks compatibility with redis-py.
+
+Each call to `node()` in a scenario returns a client for the next node, in round-robin order.
+"""
 
 import contextlib
 import itertools

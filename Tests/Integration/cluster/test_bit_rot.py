@@ -11,7 +11,7 @@ from harness.process import Exit, raftlog
 
 
 def start(cluster, size, keys):
-    """Starts a cluster with two sealed segments or more, and entries in the active segment."""
+    """Starts a cluster and writes to it until the leader has at least two sealed segments."""
     cluster.start("--scrub-every", "3s", "--snapshot-every", "off", size=size)
     cluster.retry_on_election(lambda: cluster.leader().fill(keys, keys, 8_000_000 // keys, 16))
     cluster.converge()

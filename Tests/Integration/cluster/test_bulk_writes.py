@@ -20,7 +20,10 @@ MB = 1_000_000
 
 
 def write(cluster, mebibytes, keys=1000):
-    """Writes values of 64 KiB, in chunks so that an election repeats at most 256 MiB."""
+    """Writes `mebibytes` MiB of data as values of 64 KiB each.
+
+    The data is sent in chunks, so a retry after an election repeats at most 256 MiB.
+    """
 
     def write_chunk(size):
         cluster.retry_on_election(lambda: cluster.leader().fill(size * 16, keys, 64 << 10))
@@ -48,7 +51,10 @@ def catch_up(follower, leader):
 
 
 def identical_segments(log, other):
-    """Segments are paired by first index, because each node numbers its own files."""
+    """Returns the segments of `log` that have an identical copy in `other`.
+
+    Segments are paired by their first index, because each node numbers its own files.
+    """
     return [
         file
         for file in log.segments()
@@ -58,8 +64,9 @@ def identical_segments(log, other):
 
 
 def copy_and_sync(files):
-    # Keep every copy, as the follower does. A deleted one would leave its page cache memory to the
-    # next, and on a virtual machine reused memory is several times faster than new memory.
+    # Keep every copy, as the follower does. Deleting a copy would let the next one reuse its memory
+    # in the page cache. That would distort the timing, because on a virtual machine reused memory
+    # is several times faster than new memory.
     for file in files:
         with open(file, "rb") as source, open(file.name, "wb") as copy:
             shutil.copyfileobj(source, copy, 1 << 20)

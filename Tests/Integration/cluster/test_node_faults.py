@@ -1,4 +1,7 @@
-"""One write or sync fails on a node of three, which leads the cluster if it runs long enough."""
+"""Makes one write or sync fail on one node of a three-node cluster.
+
+The tests transfer leadership to that node, unless the fault makes it exit first.
+"""
 
 import re
 
@@ -20,7 +23,7 @@ pytestmark = [
 
 
 class Counter:
-    """A client that must receive increasing numbers, or errors that state the outcome."""
+    """Increments a counter, and checks that each reply is a higher value or an expected error."""
 
     def __init__(self, node):
         self.node, self.acknowledged = node, 0
@@ -40,7 +43,11 @@ class Counter:
 
 @pytest.fixture
 def run_with_fault(cluster, inject, call, kind):
-    """Runs node 1 with its nth call failing, then without faults. Returns the failed calls."""
+    """Returns a function that runs node 1 and makes its nth matching system call fail.
+
+    The function then restarts the node without the fault, checks that it has recovered, and returns
+    the calls that failed.
+    """
     node = cluster.start()[1]
     node.stop()
     counter = Counter(cluster[2])

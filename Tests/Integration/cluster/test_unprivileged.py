@@ -1,4 +1,4 @@
-"""A cluster works for an ordinary user, and the harness never gives it more than that."""
+"""A cluster works for an ordinary user, and the harness gives the nodes no privileges."""
 
 import pytest
 

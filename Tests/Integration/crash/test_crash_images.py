@@ -15,7 +15,10 @@ APPENDED_ENTRY = (
 
 
 def check_image(expectation):
-    """Checks the directory NNNNN against NNNNN.expected: four header lines, then the entries."""
+    """Checks the crash image in the directory NNNNN against the file NNNNN.expected.
+
+    That file has four header lines, followed by the expected entries.
+    """
     *header, entries = expectation.read_text().split("\n", 4)
     verify_status, read_status, next_entry, origin = (line.split(" ", 1)[1] for line in header)
     image = Log(expectation.with_suffix(""))

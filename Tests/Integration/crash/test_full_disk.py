@@ -48,7 +48,7 @@ def lines(first, last):
 
 
 def append_until_full(log, first):
-    """Returns the last index in the log and the writer, which has exited."""
+    """Appends until the disk is full. Returns the log's last index and the exited writer."""
     writer = StreamingWriter(log)
     assert writer.send_until_exit(lines, first) == Exit.NO_SPACE
     last = check_entries(log, lines)

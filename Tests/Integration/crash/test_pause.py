@@ -36,8 +36,8 @@ def test_pauses_neither_lose_nor_duplicate_entries(log, rounds):
         command = ["raftlog", "read", "--data", log, "--follow", "--from", start + 1, "--to", end]
         tailer = spawn(*command, stdout=tailed, stderr="tailer.stderr")
 
-        # The writer stops at an arbitrary point, with entries in flight. Its input so far fits
-        # in the pipe, where the last ten lines remain unread.
+        # Pause the writer at an arbitrary point, with entries in flight. Sending ten more lines
+        # cannot block, because all the input so far fits in the pipe.
         writer.send(lines(start + 101, start + 200))
         pause(writer.process)
         writer.send(lines(start + 201, start + 210))

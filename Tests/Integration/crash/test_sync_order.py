@@ -27,7 +27,11 @@ def tracing_is_permitted(prerequisites, scratch):
 
 
 def check_trace(stored=0, check_removals=False, **minimums):
-    """Checks the rules. The minimum counts show that the checker recognized the operations."""
+    """Checks the trace against the rules in harness/sync_order.py.
+
+    `minimums` states how often each kind of operation must occur, so the check cannot pass merely
+    because the checker recognized nothing.
+    """
     counts = SyncOrderChecker(Path.cwd(), stored, check_removals).check(TRACE.read_text())
     for operation, minimum in minimums.items():
         assert counts[operation] >= minimum, f"too few {operation}"

@@ -28,7 +28,7 @@ def extended(*values):
 
 
 def line(index):
-    """A batch with this line occupies one page, so three batches need a second segment."""
+    """Returns a line whose batch occupies one page, so three batches need a second segment."""
     return f"line {index} {'0' * 999}"
 
 
@@ -107,7 +107,8 @@ def allowed_statuses(hits, kind, duration, has_appended):
         return {Exit.IO_ERROR}
     call, file = hits[0].split(" ", 1)
     if call in ("fsync", "fdatasync"):
-        # Any failed sync poisons an open log. Before the first append, it may not be open yet.
+        # After a failed sync, an open log is unusable and reports an I/O error. Before the first
+        # append, the log may still be opening, and can then report a full disk instead.
         return {Exit.IO_ERROR} if has_appended else {Exit.IO_ERROR, Exit.NO_SPACE}
     if call == "pwrite" and file in ("MANIFEST-0", "MANIFEST-1"):
         # Manifests are overwritten in place, so ENOSPC indicates an unreliable disk. If the fault

@@ -48,7 +48,7 @@ def release_ports():
 
 
 def client_addresses(nodes):
-    """The value of `--at` for some nodes."""
+    """Returns the client addresses of the nodes as a comma-separated list for `--at`."""
     return ",".join(node.client_address for node in nodes)
 
 
@@ -75,7 +75,7 @@ class Node:
 
     @property
     def member(self):
-        """This node as `ID=HOST:PORT`, for `--peers` and `raftlog members`."""
+        """Returns `ID=HOST:PORT`, the format that `--peers` and `raftlog members` expect."""
         return f"{self.id}={self.peer_address}"
 
     @property
@@ -84,7 +84,7 @@ class Node:
         return self._stderr.read_text(errors="replace")
 
     def start(self, *arguments, peers=None, **options):
-        """Starts the process. `peers` are the nodes in `--peers`: all members by default."""
+        """Starts the process. `peers` lists the nodes for `--peers` and defaults to all nodes."""
         assert self.process is None, f"{self} is already started"
         settings = {
             "--id": self.id,
@@ -138,7 +138,10 @@ class Node:
             return connection.read_response()
 
     def fill(self, writes, keys, value_bytes, clients=8):
-        """Sets keys such as `key:000000000042` to incompressible values, in a cycle of `keys`."""
+        """Sends `writes` SET commands with incompressible values from concurrent clients.
+
+        The commands cycle through `keys` different keys, with names like `key:000000000042`.
+        """
 
         def write(client):
             value = random.Random(client).randbytes(value_bytes)
@@ -158,7 +161,10 @@ class Node:
             return None
 
     def status(self):
-        """The fields of RAFT STATUS, with numbers as integers. Empty if the node is down."""
+        """Returns the fields of RAFT STATUS, or an empty dictionary if the command fails.
+
+        Numeric values are converted to integers.
+        """
         lines = (self.try_call("RAFT", "STATUS") or "").splitlines()
         fields = (line.split(":", 1) for line in lines if ":" in line)
         return {name: int(value) if value.isdigit() else value for name, value in fields}
@@ -190,7 +196,8 @@ class Cluster:
     def __init__(self):
         self.nodes = []
         self.arguments = ()
-        self.client_options = {}  # For `redis.Connection`, plus `ssl=True` for TLS.
+        # These options are passed to `redis.Connection`. Add `ssl=True` to connect with TLS.
+        self.client_options = {}
 
     def __getitem__(self, id):
         return next(node for node in self.nodes if node.id == id)
@@ -239,7 +246,7 @@ class Cluster:
         return next(node for node in self.running if node is not leader)
 
     def retry_on_election(self, action):
-        """Runs `action`, up to three times if it fails while the leader changes.
+        """Runs `action`, and retries it at most twice if it fails while the leader changes.
 
         A busy host can cause an election at any time, and requests in flight may then fail.
         """
@@ -258,7 +265,7 @@ class Cluster:
         return action()
 
     def wait_for_writes(self, count=20):
-        """Waits until a running workload has had `count` more entries committed."""
+        """Waits until `count` entries beyond the leader's current last entry are committed."""
 
         def commit_index():
             return max(node.status().get("commit", 0) for node in self.running)
@@ -286,7 +293,11 @@ class Cluster:
         return self.wait_until(common_index, "all nodes have applied the same index").pop()
 
     def log_difference(self, through=1):
-        """Returns the first diff that fails or ends before index `through`, or None."""
+        """Compares the log of the first node with the log of every other node.
+
+        Returns the result of the first `walinspect diff` that fails or ends before index `through`.
+        Returns None if all logs match and reach that index.
+        """
         first, *others = self.nodes
         for other in others:
             diff = walinspect("diff", "--json", first.log, other.log, status=None)

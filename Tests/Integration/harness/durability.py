@@ -18,7 +18,7 @@ CLEAN_OR_RECOVERABLE = (Exit.OK, Exit.RECOVERABLE)
 
 
 class StreamingWriter:
-    """A running `raftlog append --acks` whose input does not wait for acknowledgements."""
+    """Runs `raftlog append --acks` and sends it input without waiting for acknowledgements."""
 
     def __init__(self, log, *arguments):
         self._acks, self._stderr = Path("acks").absolute(), Path("writer.stderr").absolute()
@@ -47,7 +47,10 @@ class StreamingWriter:
             self.process.stdin.flush()
 
     def send_until_exit(self, lines, first, kill_after=TIMEOUT):
-        """Sends endless input, with SIGKILL after `kill_after` seconds. Returns the status."""
+        """Sends lines until the writer exits, and returns its exit status.
+
+        The writer receives SIGKILL if it is still running after `kill_after` seconds.
+        """
         with self._deadline(kill_after), contextlib.suppress(BrokenPipeError), self.process.stdin:
             for start in itertools.count(first, 1000):
                 self.process.stdin.write(lines(start, start + 999))

@@ -30,9 +30,10 @@ def compile_fault_library(directory):
 
 
 class Fault:
-    """Makes system calls on the files of one directory fail. Start a program with `env`.
+    """Makes system calls fail for the files in one directory.
 
-    fault_injection.c documents the parameters.
+    To apply the fault, start a program with `env=fault.env`. The parameters are documented in
+    fault_injection.c.
     """
 
     def __init__(self, library, directory, call, kind, nth=1, step=1, count=1, files="*"):

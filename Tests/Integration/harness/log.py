@@ -1,4 +1,4 @@
-"""A standalone log directory, operated through `raftlog` and `walinspect`."""
+"""Operates on a standalone log or a node's data directory through `raftlog` and `walinspect`."""
 
 import hashlib
 import select
@@ -15,7 +15,10 @@ Watermark = namedtuple("Watermark", "last commit")
 
 
 class Log:
-    """A data directory, which need not exist yet. Keyword options are those of `run`."""
+    """Represents a data directory, which need not exist yet.
+
+    `append`, `read` and `verify` pass their keyword options on to `run`.
+    """
 
     def __init__(self, path):
         self.path = Path(path)
@@ -56,14 +59,14 @@ class Log:
         return Writer(self, *arguments, **options)
 
     def segments(self):
-        """The segment files, oldest first."""
+        """Returns the segment files, sorted by file number."""
         return sorted(self.path.glob("*.wal"))
 
     def copy(self, destination):
         return Log(shutil.copytree(self.path, destination))
 
     def fingerprint(self):
-        """A hash of each file by name, to show that a command changed nothing."""
+        """Maps each file's name to a hash of its contents, so a test can detect changes."""
         return {
             str(file.relative_to(self.path)): hashlib.sha256(file.read_bytes()).hexdigest()
             for file in self.path.rglob("*")

@@ -15,7 +15,7 @@ import pytest
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 
-# Seconds after which a wait counts as a hang. Far more than a busy host needs.
+# A wait counts as a hang after this many seconds, which is far more than a busy host needs.
 TIMEOUT = float(os.environ.get("RAFTLOG_TEST_TIMEOUT", "120"))
 
 _children = []
@@ -39,7 +39,7 @@ class Exit(enum.IntEnum):
 
 @dataclass(repr=False)
 class Result:
-    """A finished program. A negative status is the signal that ended it."""
+    """Describes a finished program. A status of -N means that signal N ended it."""
 
     command: str
     status: int
@@ -86,7 +86,10 @@ def spawn(*command, env=None, **options):
 
 
 def run(*command, status=Exit.OK, input=None, timeout=TIMEOUT, **options):
-    """Runs a program and checks its status: one value, a tuple of values, or None for any."""
+    """Runs a program, checks its exit status and returns a `Result`.
+
+    `status` is the expected status, a tuple of allowed statuses, or None to allow any status.
+    """
     __tracebackhide__ = True
     if input is not None:
         options["stdin"] = subprocess.PIPE
@@ -116,7 +119,7 @@ def walinspect(*arguments, **options):
 
 
 def run_as_root(*command, **options):
-    """Runs a setup command such as `mount`. The test must be marked `root`."""
+    """Runs a setup command such as `mount` as root. This works only if root started pytest."""
     return run(*command, user=0, group=0, **options)
 
 
@@ -157,6 +160,6 @@ def process_status(pid):
 
 
 def unavailable(reason):
-    """Skips a test whose prerequisite is missing. In CI it fails, so coverage cannot erode."""
+    """Skips a test whose prerequisite is missing, or fails it in CI so that someone notices."""
     __tracebackhide__ = True
     (pytest.fail if os.environ.get("CI") else pytest.skip)(reason)

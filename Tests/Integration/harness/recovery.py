@@ -36,7 +36,7 @@ class Keys:
         return list(values.values())
 
     def fill_segment(self, node):
-        """Writes until the node has rolled, and has a few batches in its new active segment."""
+        """Writes until the node starts a new segment, and then adds a few batches to it."""
         active = node.log.segments()[-1]
         while node.log.segments()[-1] == active:
             self.write(6, value_bytes=64_000)
@@ -74,7 +74,10 @@ def wait_until_repaired(node):
 
 
 def wait_for_watermarks(cluster):
-    """Waits until each running node could detect the loss of any entry. Returns the last index."""
+    """Waits until each running node's watermark covers the last entry, and returns its index.
+
+    From then on, a node can detect the loss of any of its entries.
+    """
     index = cluster.converge()
     cluster.wait_until(
         lambda: all(min(node.log.watermark()) >= index for node in cluster.running),
@@ -92,7 +95,10 @@ def kill_all(cluster):
 
 
 def start_as_predicted(node):
-    """Starts a node and returns whether it serves, which `walinspect explain` must predict."""
+    """Starts a node and returns whether it serves requests.
+
+    The test fails if `walinspect explain` predicted the opposite outcome.
+    """
     predicted = node.log.opens()
     node.start()
     wait_until(

@@ -26,7 +26,7 @@ class Connection(contextlib.AbstractContextManager):
         self.socket.sendall(data)
 
     def try_send(self, data):
-        """Like `send`, but the server may disconnect before it has received everything."""
+        """Sends the data, and ignores the error if the server disconnects first."""
         with contextlib.suppress(ConnectionError):
             self.send(data)
 

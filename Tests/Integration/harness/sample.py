@@ -8,7 +8,8 @@ from .faults import overwrite
 from .log import Log
 from .process import walinspect
 
-# Offsets from Docs/Internals/Format.md: a segment's first frame, and bytes within a batch frame.
+# These offsets come from Docs/Internals/Format.md. FIRST_FRAME is relative to the start of a
+# segment. The others are relative to the start of a batch frame.
 FIRST_FRAME = 4096
 IN_FRAME_HEADER, IN_BATCH_HEADER, IN_ENTRIES = 40, 88, 130
 

@@ -3,7 +3,8 @@
 The rules:
 
 1. When an index is acknowledged, its batch and all earlier batches are synced.
-2. So are the directory entries of their segments, of the vote files and of all new directories.
+2. When an index is acknowledged, the directory entries are synced for the segments that hold
+   those batches, for the vote files and for all new directories.
    The directory entries of the manifests are synced before the first acknowledgement.
 3. A file is synced before it is renamed.
 4. When a manifest changes, the creation and the removal of every segment are synced.
@@ -77,15 +78,17 @@ DirectoryChange = collections.namedtuple("DirectoryChange", "kind path line")
 
 
 class SyncOrderChecker:
-    """Checks one trace for the files under `root`. `stored` is the log's last index before it.
+    """Checks the operations in one trace that affect files under `root`.
 
-    Set `check_removals` only if no other thread changes the manifest while segments are removed.
+    `stored` is the last index that the log held before the trace began. Set `check_removals` only
+    if no other thread changes the manifest while segments are removed.
     """
 
     def __init__(self, root, stored=0, check_removals=False):
         self._root, self._check_removals = root, check_removals
         self._acknowledged, self._synced = stored, 0
-        self._output_bytes = 0  # Not yet attributed to an index. Negative after a partial line.
+        # This counts output bytes not yet matched to an index. A partial line makes it negative.
+        self._output_bytes = 0
         self._unsynced_writes, self._unsynced_changes = [], []
         self._counts = collections.Counter()
 

@@ -32,7 +32,7 @@ def bash(script):
 
 
 def free_port_prefix():
-    """A prefix that gives a free port when followed by any of the digits 1 to 3."""
+    """Returns the leading digits of three free ports whose last digits are 1, 2 and 3."""
     while True:
         prefix = str(free_port() // 10)
         try:
@@ -70,9 +70,9 @@ def test_demo_script_builds_without_tls():
     demo, tests = (
         shlex.split(line, comments=True) for line in snippet("Try it", "sh").splitlines()
     )
-    # Running the second command in full would recurse.
+    # The second command runs this test suite, so only ask it for its help text.
     assert "--extended" in run_tool(*tests, "--help").stdout
-    # Only the build may be privileged, so the demo itself runs separately.
+    # `run_tool` may run as root, so use it only to build the demo, and run the demo separately.
     assert "raftlog demo" in run_tool(*demo, "--help").stdout
     program = copy_built("demo/release/raftlog")
     assert b"BoringSSL" not in Path(program).read_bytes()

@@ -10,7 +10,10 @@ from harness.recovery import kill_all, start_as_predicted
 
 
 def uncompressed_batches(node):
-    """For each uncompressed batch, the file and the offset of each entry's payload by index."""
+    """Returns one dictionary for each uncompressed batch in the node's log.
+
+    Each dictionary maps the index of an entry to the file and offset of its payload.
+    """
     batches = []
     for record in walinspect("dump", "--json", node.log).records:
         if record["type"] == "frame":

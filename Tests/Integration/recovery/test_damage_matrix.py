@@ -1,7 +1,8 @@
 """Each kind of damage is applied to each kind of file of a stopped node.
 
-Every case has its own cluster, whose leader keeps running and remembers what the damaged node has
-acknowledged. `--seed` selects the position of the damage and the cases of the default tier.
+Every case has its own cluster. In a three-node cluster, the leader keeps running and remembers what
+the damaged node has acknowledged. `--seed` selects the position of the damage, and the cases that
+run without `--extended`.
 """
 
 from __future__ import annotations
@@ -86,7 +87,11 @@ def case(request, rng):
 
 
 def prepare(cluster, keys, case, size):
-    """Returns a stopped node with two boots and two terms, and earlier contents of its files."""
+    """Starts a cluster and takes one node through two boots and two terms.
+
+    Returns that node, now stopped, and a dictionary that lists the earlier contents of its files by
+    file name.
+    """
     node = cluster.start("--snapshot-every", "off", "--keep-entries", 1, size=size).leader()
     snapshots = TARGETS[case.target].snapshots
     history = defaultdict(list)
@@ -126,7 +131,8 @@ def choose_offset(file, rng):
         batch = rng.choice([at for at in frames if data[at + 8] == 1])
         end = batch + 64 + int.from_bytes(data[batch + 12 : batch + 16], "little")
         entries = batch + 128
-        # The segment header, frame header, batch header, entries, and last row of the entry table.
+        # The parts are the segment header, the frame header, the batch header, the entries and the
+        # last row of the entry table.
         parts = [
             (0, 96),
             (batch, batch + 64),
@@ -177,7 +183,7 @@ def damage(node, case, history, rng):
     assert files
     if target.which != "all":
         files = [rng.choice(files) if target.which == "any" else files[target.which]]
-    # Equal copies are damaged at the same position, so that neither can complete the other.
+    # Damage identical copies at the same position, so that neither can be repaired from the other.
     seed = rng.random()
     for file in files:
         damage_file(file, case, history, random.Random(seed))

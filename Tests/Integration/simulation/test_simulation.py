@@ -1,4 +1,4 @@
-"""Runs the deterministic simulators from `--seed`, and checks the cost budget."""
+"""Runs the deterministic simulators with seeds starting at `--seed`, and checks the cost budget."""
 
 import platform
 import shutil
