@@ -4,7 +4,8 @@ import Synchronization
 import Testing
 
 @Suite struct RuntimeExplorerTests {
-  /// Uses a separate thread, because the simulation runs the jobs of its own tasks.
+  /// Runs the simulation on a separate thread. The simulation acts as an executor for Swift tasks,
+  /// so it should not run inside the test's task.
   private func run(seed: UInt64) throws -> RuntimeRunResult {
     let result = Mutex<RuntimeRunResult?>(nil)
     try runThreads(1) { _ in result.withLock { $0 = RuntimeExplorer(seed: seed).run() } }

@@ -64,13 +64,13 @@ package final class SimulatedHost: NodeHost {
     }
   }
 
-  /// Delays the work that is submitted to a lane from now on until `time`, in nanoseconds.
+  /// Stalls a lane until `time`, in nanoseconds. Work that is already queued is not delayed.
   package func stall(_ lane: HostLane, until time: UInt64) {
     state.withLock { $0.laneBusyUntil[lane] = max($0.laneBusyUntil[lane] ?? 0, time) }
   }
 
-  /// Delays the packets that are sent to a peer from now on until `time`, in nanoseconds. Neither
-  /// node is notified.
+  /// Stalls the link to a peer until `time`, in nanoseconds. Packets that are already in flight are
+  /// not delayed. Neither node is notified.
   package func stallLink(to peer: NodeID, until time: UInt64) {
     state.withLock { state in
       guard let link = state.links[peer] else { return }

@@ -17,12 +17,12 @@ package import LogFormat
 ///         16    8  node ID
 ///         24   16  incarnation
 ///         40   16  group ID, or zero
-///         56    8  highest term received from the recipient, or 0 if unknown
+///         56    8  `observedTerm`: highest term received from the recipient, or 0 if unknown
 ///         64    4  b: number of boots, at most 16
 ///         68 16*b  recent boots, oldest first: counter, random value (u64 each)
 ///               2  a: length of the address
 ///               a  sender's address, UTF-8
-///               8  highest index that the recipient acknowledged in that term (version 2)
+///               8  highest index that the recipient acknowledged in `observedTerm` (version 2)
 package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68

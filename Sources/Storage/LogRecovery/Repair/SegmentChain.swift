@@ -87,9 +87,8 @@ struct ChainLink {
     return Verdict.decide(.segmentBreak(facts)).preventsOpen
   }
 
-  /// Returns the index of the last entry in the valid prefix, excluding entries that a frame at or
-  /// after the first break truncated. Entries through this index can be read without crossing any
-  /// damage.
+  /// Returns the last index that can be read without crossing any damage. This is normally the end
+  /// of the valid prefix. It can be lower if a truncation is recorded at or after the first break.
   func validPrefixEnd(isLast: Bool, _ shutdown: BreakFacts.Shutdown) -> LogIndex {
     guard let scan else { return header.previousIndex }
     // Recovery discards the frames after a torn write, so their truncations do not apply.
@@ -129,7 +128,7 @@ struct ChainLink {
     let readable = max(previous, prefixEnd, scan.batchesAfterBreak.last?.lastIndex ?? 0)
     if hasTrustedRecord, let end = record?.end { return (end.index, min(readable, end.index)) }
     if let footer { return (max(footer.lastIndex, previous), readable) }
-    // Find the highest index that each break shows to have existed. If the broken frame records a
+    // Each break proves that the log reached a certain index. If the broken frame records a
     // truncation and no valid frame follows, the truncation may never have taken effect, so count
     // the entries that it would have removed.
     let breakEnds = scan.breaks.filter { $0.shape != .zeros }.map {
@@ -287,8 +286,8 @@ struct SegmentChain {
     guard !new.hasTrustedRecord, !new.isOriginal else { return }
     if let scan = new.scan, scan.containsTruncation { return }
     let isAppendedTo = new.scan?.hasAppendedFrames == true
-    // If a writer appended to the copy, copying had finished and deliberately omitted any entries
-    // after the source's valid prefix. Do not count those entries as missing.
+    // If a writer appended to the copy, the copy was complete. In that case, any entries after
+    // the source's valid prefix were left out deliberately, so do not count them as missing.
     let end = isAppendedTo ? old.scan?.end.index ?? 0 : old.extent.readable
     if end > new.extent.last { uncopied.append(new.extent.last + 1...end) }
   }

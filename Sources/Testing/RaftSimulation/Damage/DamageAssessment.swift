@@ -6,7 +6,8 @@ import SimulatedIO
 struct DamageAssessment {
   /// The data that a node may lose, in increasing order of severity.
   enum Loss: Comparable {
-    /// The identity of every entry survives, so the node must not write a loss record.
+    /// The node can still determine the index and term of every entry, so it must not write a loss
+    /// record.
     case nothing
     /// The node may lose entries of its active segment.
     case tail
