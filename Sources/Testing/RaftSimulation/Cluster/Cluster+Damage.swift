@@ -90,7 +90,7 @@ extension Cluster {
   /// Returns whether a quorum loses no data and all destroyed entries can be replaced.
   private func canRecover(_ member: SimulatedMember) -> Bool {
     (!member.mayHaveLossRecord || hasIntactQuorum(without: member))
-      && !members.contains(where: hasIrreplaceableEntry)
+      && !members.contains { hasIrreplaceableEntry($0, in: $0.configuration) }
   }
 
   /// Returns whether the peers of `member` that cannot have lost data form a quorum.
@@ -143,9 +143,19 @@ extension Cluster {
   /// Returns whether the member's log has a destroyed entry that the cluster is not required to
   /// recover. This means that no peer has an intact copy, and that too few members lack the entry
   /// to elect a leader without it.
+  ///
+  /// The member's own configuration may be uncommitted. The peers cannot receive it while an earlier
+  /// entry is unreadable, so the entry must also be replaceable in the last applied configuration.
   func hasIrreplaceableEntry(_ member: SimulatedMember) -> Bool {
+    [member.configuration, oracle.appliedConfiguration].contains {
+      hasIrreplaceableEntry(member, in: $0)
+    }
+  }
+
+  private func hasIrreplaceableEntry(_ member: SimulatedMember, in configuration: Configuration)
+    -> Bool
+  {
     guard let destroyed = member.damage?.destroyedEntries, !destroyed.isEmpty else { return false }
-    let configuration = member.configuration
     let peers = availableMembers(of: configuration)
     func lacksCopy(of entry: LogPosition, neededBy holder: SimulatedMember) -> Bool {
       holder.durableLog.stores(entry)
@@ -180,7 +190,9 @@ extension Cluster {
   /// Handles a node that halted or refused to open because of corruption. This is a violation
   /// unless the node has lost data that no peer can supply.
   func handleFatalCorruption(_ failure: String, _ member: SimulatedMember) {
-    let isAlone = member.configuration.members.map(\.id) == [member.id]
+    let isAlone = [member.configuration, oracle.appliedConfiguration].contains {
+      $0.members.map(\.id) == [member.id]
+    }
     guard isAlone && member.mayHaveLossRecord || hasIrreplaceableEntry(member) else {
       return oracle.recordViolation("node \(member.id) \(failure)\(member.damageSummary)")
     }

@@ -187,7 +187,11 @@ extension Cluster {
         return (ignoringDataLoss || incarnationMatches && mayVote)
           && member.status.last <= status.last
       }
-      return configuration.isVoter(candidate.id) && wouldVote(candidate.id)
+      // A voter campaigns until its demotion is committed (Raft dissertation 4.2.2).
+      let isVoter =
+        configuration.isVoter(candidate.id)
+        || ignoringDataLoss && oracle.appliedConfiguration.isVoter(candidate.id)
+      return isVoter && wouldVote(candidate.id)
         && configuration.quorum.voteResult { wouldVote($0) ? true : nil } == .won
     }
   }

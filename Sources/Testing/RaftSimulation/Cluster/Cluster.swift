@@ -95,6 +95,7 @@ final class Cluster {
     guard let configuration = try? Configuration(initialMembers) else {
       preconditionFailure("invalid initial configuration")
     }
+    oracle.appliedConfiguration = configuration
     for member in members.prefix(plan.nodes) {
       do {
         try NodeOpener.writeInitialSnapshot(

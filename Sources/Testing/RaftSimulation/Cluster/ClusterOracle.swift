@@ -20,6 +20,8 @@ struct ClusterOracle {
   private var chainHashes: [UInt64] = []
   /// The payload checksum of each applied entry, starting at index 1.
   private var appliedChecksums: [UInt32] = []
+  /// The configuration at the last entry that any node has applied.
+  var appliedConfiguration = Configuration()
   private var appliedTags: Set<ProposalTag> = []
   /// The tag that must be applied next, or `nil` between proposals.
   private var expectedTag: ProposalTag?
@@ -231,6 +233,11 @@ struct ClusterOracle {
     }
     chainHashes.append(machine.chainHash)
     appliedChecksums.append(entry.checksum)
+    if entry.kind == .configuration,
+      let configuration = try? Configuration(decoding: entry.payload.span)
+    {
+      appliedConfiguration = configuration
+    }
     checkProposal(entry)
     checkAcknowledgedPayload(entry.index)
   }
