@@ -26,8 +26,8 @@ def test_clusters(seeds):
 
 
 @pytest.mark.extended
-def test_clusters_reach_every_coverage_point(seeds):
-    simulate("cluster", seeds(5000), "--require-coverage")
+def test_clusters_reach_every_coverage_point(seeds, scale):
+    simulate("cluster", seeds(scale(2500, extended=5000)), "--require-coverage")
 
 
 def test_runtime(seeds, scale):
