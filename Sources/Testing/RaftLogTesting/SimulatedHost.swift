@@ -28,7 +28,7 @@ package final class SimulatedHost: NodeHost {
     var targets: [NodeID]
     /// The remote host, or nil while disconnected.
     var host: SimulatedHost?
-    /// The time before which no packet arrives, in nanoseconds.
+    /// The earliest time at which a newly sent packet can arrive, in nanoseconds.
     var stalledUntil: UInt64 = 0
 
     mutating func rotateTargets() {

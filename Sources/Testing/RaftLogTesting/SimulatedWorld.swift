@@ -78,7 +78,8 @@ package final class SimulatedWorld: Sendable {
     set { state.withLock { $0.protocolViolation = newValue } }
   }
 
-  /// Releases all hosts and events, which hold references to this object.
+  /// Releases all hosts and events. They refer back to this object, so the reference cycles would
+  /// otherwise leak.
   package func shutdown() { state.withLock { ($0.hosts, $0.events) = ([:], EventQueue()) } }
 
   /// Returns the host of node `id`, or nil if it is down or partitioned from `other`.

@@ -38,7 +38,7 @@ public final class TestCluster<Machine: StateMachine> {
 
   /// The simulated time after which an operation fails.
   private static var timeout: Duration { .seconds(60) }
-  /// The most that `run` advances the clock before it yields, in nanoseconds.
+  /// The maximum simulated time, in nanoseconds, that passes before `run` yields to other tasks.
   private static var stepNanoseconds: UInt64 { 1_000_000 }
 
   /// Creates a cluster and starts its nodes with empty disks.

@@ -71,7 +71,11 @@ struct LibraryWorkload: Workload {
     }
   }
 
-  /// The timeouts are zero, because a session uses the real clock to delay its own retries.
+  /// Opens a session and performs four writes. Each write is retried while its outcome is unknown,
+  /// for at most five attempts.
+  ///
+  /// The timeouts are zero to disable the session's own retries, which wait on the real clock and
+  /// would make the run nondeterministic.
   private func runSession(
     on log: ReplicatedLog<Machine>, _ cluster: RuntimeCluster<Self>, _ random: inout SplitMix64
   ) async {

@@ -43,7 +43,8 @@ final class RedisWorkload: Workload, @unchecked Sendable {
     }
   }
 
-  /// Sends each write to random nodes until one of them reports its result.
+  /// Opens a session and performs three writes. Each write is sent to a random node, and is retried
+  /// in the same way until it completes or five attempts have been made.
   private func runSession(on cluster: Cluster, _ random: inout SplitMix64) async {
     let (oracle, prefix) = (cluster.oracle, ["RAFT", "SESSION"])
     guard

@@ -11,8 +11,9 @@ package struct RuntimeAction: Sendable {
 
   let kind: Kind
   let time: Duration
-  /// Determines the target and the other details, so that removing an action while shrinking a run
-  /// does not change the random choices of the others.
+  /// The seed that selects the target node and the other details of this action. Each action has
+  /// its own seed, so removing an action while shrinking a run does not change the random numbers
+  /// that the other actions draw.
   let seed: UInt64
 }
 
@@ -23,8 +24,8 @@ extension SplitMix64 {
     choices[next(below: choices.count)]
   }
 
-  /// Returns a duration below `limit`. Half of the results are a hundred times shorter, so that
-  /// events often fall within one round of replication.
+  /// Returns a random duration below `limit`. Half of the calls use `limit / 100` as the bound
+  /// instead, so that consecutive events often fall within one round of replication.
   mutating func delay(below limit: Duration) -> Duration {
     .microseconds(next(below: Int(limit / .microseconds(oneIn(2) ? 100 : 1))))
   }

@@ -10,7 +10,8 @@ extension RuntimeCluster {
     let node = randomNode(&random)
     let (host, log) = (nodes.host(of: node), nodes[node])
     let peers = nodes.nodes.filter { $0 != node }
-    // The cluster is idle most of the time, so delay half of the actions until it is writing.
+    // The cluster is idle most of the time, so for half of the actions, first wait up to 50 ms for
+    // the target node to modify its disk.
     let interrupted = random.oneIn(2) ? runUntilDiskMutation(of: node, &random) : nil
     let end = world.now + UInt64(random.next(below: 600_000_000))
     oracle.recordAction("\(action.kind) node \(node)")
@@ -57,8 +58,9 @@ extension RuntimeCluster {
   /// Picks one of a node's next disk mutations, and runs until the event that performs it has
   /// finished.
   ///
-  /// - Returns: The state of the disk before that mutation, or nil if the node stayed idle. The
-  ///   node learns the result of a disk job in a later event, so a crash may return to this state.
+  /// - Returns: The state of the disk before that mutation, or nil if the mutation did not occur
+  ///   within 50 ms. The caller can restore this state to simulate a crash during the disk job.
+  ///   That is valid because the node does not learn the job's result until a later event.
   private func runUntilDiskMutation(of node: NodeID, _ random: inout SplitMix64) -> DiskState? {
     let (disk, deadline) = (nodes[diskOf: node], world.now + 50_000_000)
     var remaining = 1 + random.next(below: random.pick([2, 2, 4, 30]))
@@ -114,7 +116,8 @@ extension RuntimeCluster {
     }
   }
 
-  /// Adds, promotes, removes or replaces `node`. Removed nodes keep running and receiving requests.
+  /// Requests a random membership change, which either adds a node, or promotes, removes or
+  /// replaces `node`. Removed nodes keep running and receiving requests.
   private func changeMembers(_ node: NodeID, _ random: inout SplitMix64) throws {
     let (log, choice) = (nodes[lastLeader ?? node], random.next(below: 6))
     var added = random.pick(nodes.nodes)

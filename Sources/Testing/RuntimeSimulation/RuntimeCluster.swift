@@ -72,7 +72,8 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     await tasks.sleep(for: random.delay(below: .milliseconds(200)))
   }
 
-  /// Runs the simulation until `time`, a violation, or `isDone` returns true.
+  /// Runs the simulation until the clock reaches `time`, a violation occurs, or `isDone` returns
+  /// true. Meanwhile, restarts each stopped node after a random delay.
   func advance(to time: Duration, orUntil isDone: () -> Bool = { false }) throws {
     while nodes.now < time, oracle.result.violation == nil, !isDone() {
       nodes.advance(by: min(.milliseconds(10), time - nodes.now))

@@ -19,8 +19,9 @@ final class RuntimeOracle: @unchecked Sendable {
     case unknown
   }
 
-  /// The limit on a key's writes that are pending or have an unknown outcome. A key that reaches
-  /// the limit is replaced, because the checker's running time is exponential in this number.
+  /// The maximum number of writes per key that are pending or have an unknown outcome. If another
+  /// write would exceed the limit, the clients switch to a new key, because the running time of the
+  /// linearizability checker is exponential in the number of such writes.
   private static let unresolvedWritesMax = 6
 
   let world: SimulatedWorld
@@ -28,10 +29,11 @@ final class RuntimeOracle: @unchecked Sendable {
   private(set) var leaders: [Term: NodeID] = [:]
   private let trace: ((String) -> Void)?
   private var history: [LinearizabilityChecker<RegisterModel>.Operation] = []
-  /// A logical clock, which also orders the calls and returns of one simulated instant.
+  /// A logical clock that advances whenever an operation begins or ends. It orders these events
+  /// even if they occur at the same simulated time.
   private var clock: UInt64 = 0
   private var activeKeys = [0, 1, 2]
-  /// Indexed by key.
+  /// The number of writes that are pending or have an unknown outcome, indexed by key.
   private var unresolvedWrites = [0, 0, 0]
 
   init(seed: UInt64, trace: ((String) -> Void)?) {
@@ -39,7 +41,7 @@ final class RuntimeOracle: @unchecked Sendable {
     self.trace = trace
   }
 
-  /// All keys that have been used.
+  /// All keys allocated so far, including those that the clients no longer use.
   var keys: Range<Int> { unresolvedWrites.indices }
   var logger: Logger { Logger(label: "raftlog") { _ in Handler(oracle: self) } }
   private var timestamp: String { "\(world.now / 1000) us" }
@@ -73,7 +75,8 @@ final class RuntimeOracle: @unchecked Sendable {
       activeKeys[slot] = unresolvedWrites.count
       unresolvedWrites.append(0)
     }
-    // Values are far apart, so that increments do not turn one into another.
+    // Space the written values far apart, so that incrementing a register does not produce the
+    // value of another write.
     let value = (clock + 1) * 1000
     return begin(
       random.pick([.increment, .increment, .write(value), .exchange(value)]), key: activeKeys[slot])

@@ -10,7 +10,8 @@ package struct RuntimePlan: Sendable {
   /// Whether the clients use the Redis server instead of calling `ReplicatedLog`.
   let usesRedis: Bool
   let leaderTimeout: Duration
-  /// About half of all kinds, so that these are tested more intensively (swarm testing).
+  /// The kinds of action that this run may perform: `heal` and about half of the others, chosen at
+  /// random. Omitting some kinds exercises the rest more intensively (swarm testing).
   let kinds: [RuntimeAction.Kind]
   private(set) var options = NodeOptions.small
 

@@ -21,7 +21,7 @@ package struct RuntimeRunResult: Sendable {
   /// The time and description of the first violation, or `nil` if the run passed.
   package var violation: String?
   package var counts: [Event: Int] = [:]
-  /// A hash of the times of all events and of the values that the clients observed.
+  /// A hash of the times of the traced events and of the values that the clients observed.
   package var traceHash: UInt64 = 0
   /// One line of text per performed action.
   package var actionLog: [String] = []

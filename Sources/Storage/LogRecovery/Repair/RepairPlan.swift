@@ -113,8 +113,8 @@ extension RepairPlan {
 
   /// Plans a normal recovery, preceded by backups of the files that it changes.
   ///
-  /// Unlike normal recovery, this plan discards an ambiguous tail only if the caller accepts the
-  /// loss.
+  /// Normal recovery discards an ambiguous tail without asking. This plan instead has no steps
+  /// unless the caller accepts the loss of the entries in that tail.
   private static func planRecovery(
     _ diagnosis: Diagnosis, in directory: any StorageDirectory, accepting: [Loss],
     _ options: RecoveryOptions, using generator: inout some RandomNumberGenerator
@@ -199,7 +199,7 @@ extension Diagnosis {
       guard finding.verdict == .ambiguousTail, file == nil || finding.file == file,
         let first = finding.firstIndex
       else { return nil }
-      // The damaged frame is known to have contained no entries.
+      // An empty range means that the damaged frame contained no entries, so nothing is lost.
       if let last = finding.lastIndex, last < first { return nil }
       return Loss(first: first, last: finding.lastIndex)
     }

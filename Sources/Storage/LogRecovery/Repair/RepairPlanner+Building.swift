@@ -134,8 +134,9 @@ extension RepairPlanner {
     return record
   }
 
-  /// Copies the entries in `range` to a new sealed segment. This is necessary if they follow damage
-  /// in the original file or may exist only in the page cache.
+  /// Plans a new sealed segment with a copy of the entries in `range`, and returns its manifest
+  /// record. A copy is necessary if the entries follow damage in the original file or may exist
+  /// only in the page cache.
   private mutating func rebuild(
     _ link: ChainLink, _ range: ClosedRange<LogIndex>, previousTerm: Term, reason: String,
     using generator: inout some RandomNumberGenerator

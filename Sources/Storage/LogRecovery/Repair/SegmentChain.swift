@@ -50,7 +50,8 @@ struct ChainLink {
     return ChainLink(header: header, fileName: name.description)
   }
 
-  /// Whether only the segment's file name is known.
+  /// Whether the segment has neither a scan nor a manifest record, so that nothing is known about
+  /// it beyond its file name.
   var isPlaceholder: Bool { scan == nil && record == nil }
 
   /// Whether the file has a footer that matches its frames and digest.
@@ -120,7 +121,7 @@ struct ChainLink {
   }
 
   /// The last index that the segment is known to have contained, and the last index that is still
-  /// readable.
+  /// readable. Entries before `readable` may be damaged.
   var extent: (last: LogIndex, readable: LogIndex) {
     let previous = header.previousIndex
     guard let scan else { return (record?.end?.index ?? previous, previous) }

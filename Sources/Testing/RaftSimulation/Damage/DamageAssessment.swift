@@ -22,14 +22,16 @@ struct DamageAssessment {
   /// The destroyed entries whose batch contains a configuration or has lost its entry table. A node
   /// must not campaign until it has repaired them.
   var possibleConfigurations: Set<LogPosition> = []
-  /// Whether a damaged frame is not provably synced. A sole voter discards such a frame without a
-  /// loss record.
+  /// Whether the damage deletes or resizes the active segment, or affects sectors after the last
+  /// frame that is provably synced. A sole voter discards a damaged frame in that region without
+  /// writing a loss record.
   var hasAmbiguousTail = false
   /// If a vote file is damaged, the generation that both vote files had reached.
   var voteGeneration: UInt64?
 
-  /// Returns whether no vote file holds the current hard state. Damage to one file is enough if a
-  /// power failure later tears a write to the other.
+  /// Returns whether a vote file was damaged and no valid vote file of at least `voteGeneration`
+  /// remains. This can happen even if only one file was damaged, because a power failure can later
+  /// tear a write to the other file.
   func hasLostHardState(in state: DiskState) -> Bool {
     voteGeneration.map { current in state.votes.allSatisfy { $0.generation < current } } ?? false
   }

@@ -30,10 +30,12 @@ struct DamageTarget {
 
   // MARK: Choosing damage
 
-  /// Chooses up to three kinds of file, and damages one file or all files of each kind.
+  /// Chooses up to three kinds of file, and returns damage for one file or all files of each kind.
+  /// Damage outside the fault model is omitted, so the result may be empty.
   ///
   /// Files are of the same kind if their names differ only in digits, so a new kind of file is
-  /// covered automatically. Stale contents come from `earlier`.
+  /// covered automatically. Damage that restores old contents takes them from `earlier`, a previous
+  /// state of the disk.
   func randomDamage(earlier: DiskState?, using random: inout SplitMix64) -> [DiskDamage] {
     let files = state.syncedFiles
     var groups = Dictionary(grouping: files) { $0.filter { !$0.isNumber } }.values
@@ -72,9 +74,12 @@ struct DamageTarget {
     return [DiskDamage(flippingByteAt: offset, of: record.fileName, contents: contents)]
   }
 
-  /// Excludes damage to a running node that amounts to an I/O error, after which a node halts by
-  /// design: resizing or deleting a file that it writes, or damaging a snapshot that it is
-  /// restoring. Also excludes files that the node is about to rename, which cannot be assessed.
+  /// Returns whether the simulator may inject `change`. Any change is allowed on a stopped node.
+  ///
+  /// A running node halts by design after an I/O error, so damage that amounts to such an error is
+  /// excluded: resizing or deleting a file that the node writes, or damaging a snapshot that it is
+  /// restoring. Damage to a file that the node is about to rename is also excluded, because its
+  /// consequences cannot be assessed.
   private func isInFaultModel(_ change: DiskDamage) -> Bool {
     guard let applied else { return true }
     if let snapshot = SnapshotName(change.file) { return snapshot.index <= applied }
@@ -134,7 +139,9 @@ struct DamageTarget {
       }
   }
 
-  /// Assesses damage to the active segment. Returns `false` if it makes synced frames look
+  /// Adds the consequences of damage to the active segment to `result`.
+  ///
+  /// Returns `false` if the damage is undetectable, which means that it makes synced frames look
   /// unwritten or torn, and no surviving record proves that they were synced.
   private func assessTail(
     _ change: DiskDamage, _ frames: [StoredFrame], _ record: SegmentRecord,
@@ -151,7 +158,8 @@ struct DamageTarget {
     {
       result.loss = max(result.loss, .tail)
     }
-    // The loss is evident if the file is too short or ends before a frame that was synced.
+    // The node can detect the loss if the file is missing or too short, or if the last surviving
+    // frame precedes a frame that is provably synced.
     guard let damaged = change.damaged, damaged.count >= record.capacity,
       surviving.last?.ordinal ?? 0 >= proven
     else { return true }

@@ -18,16 +18,18 @@ extension DiskState {
     }
   }
 
-  /// Returns the last frame of a segment that the watermark proves to be synced, or `nil` if there
-  /// is no valid watermark.
+  /// Returns the ordinal through which the watermark file proves `segment` to be synced. The result
+  /// is 0 if the watermark refers to another segment, and `nil` if there is no valid watermark.
   func watermarkOrdinal(of segment: SegmentRecord) -> UInt32? {
     let record = try? WatermarkEvidence.read(in: SimulatedDisk(self)).record
     return record.map { $0.segment == segment.uid ? $0.ordinal : 0 }
   }
 
-  /// Whether the end of the log meets the conditions for a bounded loss record: the active segment
-  /// has its full size, only zeros follow its readable frames, and the watermark is not beyond
-  /// them.
+  /// Whether the end of the log meets the conditions for a loss record with an upper bound.
+  ///
+  /// The active segment must have its full size and contain at least one frame. Its frames must
+  /// have consecutive ordinals and valid headers, and be followed only by zeros. The watermark file
+  /// must be valid, and neither that file nor the manifest may record a later frame as synced.
   var hasBoundedTail: Bool {
     guard let record = evidence()?.manifest?.state.segments.last,
       let inode = entries[record.fileName], let watermark = watermarkOrdinal(of: record)

@@ -2,7 +2,8 @@ import LogBuffers
 import LogFormat
 import SimulatedIO
 
-/// A frame with a valid header, located without the recovery code that the simulator tests.
+/// A frame with a valid header. The simulator locates frames itself, so that its predictions do not
+/// depend on the recovery code under test.
 struct StoredFrame {
   let header: Frame
   /// The bytes of the frame in its file, including the padding.
