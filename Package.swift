@@ -29,6 +29,9 @@ let logging = Dependency.product(name: "Logging", package: "swift-log")
 let inMemoryLogging = Dependency.product(name: "InMemoryLogging", package: "swift-log")
 let metrics = Dependency.product(name: "CoreMetrics", package: "swift-metrics")
 let system = Dependency.product(name: "SystemPackage", package: "swift-system")
+let tracing = Dependency.product(name: "Tracing", package: "swift-distributed-tracing")
+let inMemoryTracing = Dependency.product(
+  name: "InMemoryTracing", package: "swift-distributed-tracing")
 let tls = Dependency.product(
   name: "NIOSSL", package: "swift-nio-ssl", condition: .when(traits: ["TLS"]))
 func collections(_ name: String) -> Dependency {
@@ -81,6 +84,7 @@ let package = Package(
     .package(url: "https://github.com/apple/swift-collections", from: "1.6.0"),
     .package(url: "https://github.com/swift-server/swift-service-lifecycle", from: "2.13.0"),
     .package(url: "https://github.com/apple/swift-metrics", from: "2.13.0"),
+    .package(url: "https://github.com/apple/swift-distributed-tracing", from: "1.7.3"),
     .package(url: "https://github.com/apple/swift-configuration", from: "1.4.0", traits: []),
   ],
   targets: [
@@ -93,14 +97,14 @@ let package = Package(
     module("Storage/LogFormat", "LogBuffers", "CLogLZ4"),
     module("Storage/LogIO", "LogBuffers", "CLogPOSIX", system),
     module("Storage/LogRecovery", "LogFormat", "LogIO"),
-    module("Storage/LogStorage", "LogRecovery", collections("DequeModule"), logging),
+    module("Storage/LogStorage", "LogRecovery", collections("DequeModule"), logging, lifecycle),
 
     module("Consensus/Raft", "LogFormat", collections("DequeModule")),
     module("Consensus/RaftNode", "Raft", "LogStorage"),
     module("Consensus/RaftSessions", "LogFormat", collections("HashTreeCollections")),
     module("Consensus/RaftRuntime", "RaftNode", metrics),
     module("Consensus/RaftTransport", "RaftRuntime", nio("NIOCore"), nio("NIOPosix"), tls),
-    module("Consensus/RaftLog", "RaftRuntime", "RaftTransport", "RaftSessions", lifecycle),
+    module("Consensus/RaftLog", "RaftRuntime", "RaftTransport", "RaftSessions", tracing),
 
     module("Server/RESPCodec", "LogBuffers"),
     module("Server/RESPKeyspace", "RESPCodec", "RaftSessions", collections("DequeModule")),
@@ -138,7 +142,7 @@ let package = Package(
     tests("RaftNode", "RaftSimulation"),
     tests("RaftRuntime", "SimulatedIO"),
     tests("RaftTransport", "RaftLog", "RaftClusterTools", nio("NIOEmbedded"), inMemoryLogging),
-    tests("RaftLog"),
+    tests("RaftLog", inMemoryTracing),
     tests("RESPCodec"),
     tests("RESPKeyspace"),
     tests("RESPServer", "RaftLogTesting", nio("NIOEmbedded")),

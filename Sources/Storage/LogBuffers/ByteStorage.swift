@@ -8,6 +8,7 @@ import Synchronization
 ///
 /// Invariant: Each allocation is owned either by one `ByteStorage` or by the pool.
 @safe
+@usableFromInline
 package final class ByteStorage: @unchecked Sendable {
   let base: UnsafeMutableRawPointer
   let capacity: Int

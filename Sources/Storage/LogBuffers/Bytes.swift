@@ -1,15 +1,15 @@
-/// An immutable byte buffer that can be shared and sliced without copying.
+/// An immutable byte buffer that can be shared without copying.
 ///
-/// A slice keeps the entire underlying storage alive. Storage of at least 4 KiB is page-aligned, so
-/// it can be written with `O_DIRECT`.
+/// It is a collection of `UInt8`, so `Data(bytes)`, `Array(bytes)` and `Bytes(data)` convert it.
+/// Storage of at least 4 KiB is page-aligned, so it can be written with `O_DIRECT`.
 @safe
 public struct Bytes: Sendable {
-  private let storage: ByteStorage?
-  private let start: Int
+  @usableFromInline let storage: ByteStorage?
+  @usableFromInline let start: Int
   /// The number of bytes.
   public let count: Int
 
-  init(storage: ByteStorage?, start: Int, count: Int) {
+  @usableFromInline init(storage: ByteStorage?, start: Int, count: Int) {
     self.storage = storage
     self.start = start
     self.count = count
@@ -37,6 +37,18 @@ public struct Bytes: Sendable {
   /// Creates a buffer that contains the UTF-8 encoding of `string`.
   public init(_ string: String) { self.init(Array(string.utf8)) }
 
+  /// Creates a buffer from any sequence of bytes, such as `Data`. Another `Bytes` is not copied.
+  public init(_ bytes: some Sequence<UInt8>) {
+    self =
+      bytes as? Bytes
+      ?? bytes.withContiguousStorageIfAvailable { unsafe Bytes(copying: $0.span.bytes) }
+      ?? Bytes(Array(bytes))
+  }
+
+  /// The same bytes in storage of at most twice their size, so that keeping a small payload does
+  /// not keep its entire batch in memory.
+  package var detached: Bytes { storage?.capacity ?? 0 > 2 * count ? Bytes(copying: span) : self }
+
   /// Whether the buffer contains no bytes.
   public var isEmpty: Bool { count == 0 }
 
@@ -51,10 +63,11 @@ public struct Bytes: Sendable {
     }
   }
 
-  /// Returns a slice that shares this buffer's storage. Offsets in the slice start at 0.
+  /// Returns a slice that shares this buffer's storage. Unlike those of a collection slice, its
+  /// offsets start at 0.
   ///
   /// - Precondition: `range` is within `0..<count`.
-  public subscript(range: Range<Int>) -> Bytes {
+  @inlinable package subscript(range: Range<Int>) -> Bytes {
     precondition(range.lowerBound >= 0 && range.upperBound <= count, "slice out of bounds")
     return Bytes(storage: storage, start: start + range.lowerBound, count: range.count)
   }
@@ -65,6 +78,28 @@ public struct Bytes: Sendable {
   /// The bytes decoded as UTF-8, with invalid sequences replaced by U+FFFD.
   public var text: String {
     unsafe span.withUnsafeBytes { unsafe String(decoding: $0, as: UTF8.self) }
+  }
+}
+
+extension Bytes: RandomAccessCollection {
+  /// A view of part of the buffer, which has the same indices as the buffer.
+  public typealias SubSequence = Slice<Bytes>
+
+  /// Always 0.
+  public var startIndex: Int { 0 }
+  /// The number of bytes.
+  public var endIndex: Int { count }
+
+  /// The byte at an offset in `0..<count`.
+  public subscript(position: Int) -> UInt8 {
+    unsafe span.unsafeLoad(fromByteOffset: position, as: UInt8.self)
+  }
+
+  /// Calls `body` with a pointer to the bytes, which is valid only during the call.
+  public func withContiguousStorageIfAvailable<Result>(
+    _ body: (UnsafeBufferPointer<UInt8>) throws -> Result
+  ) rethrows -> Result? {
+    try unsafe span.withUnsafeBytes { try unsafe $0.withMemoryRebound(to: UInt8.self, body) }
   }
 }
 

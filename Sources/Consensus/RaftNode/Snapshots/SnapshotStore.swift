@@ -1,6 +1,7 @@
 import LogFormat
 import LogIO
 import LogRecovery
+import LogStorage
 import Raft
 
 /// Tracks the published snapshots of a node, and the local snapshot that is being taken.

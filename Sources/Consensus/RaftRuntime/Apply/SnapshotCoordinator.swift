@@ -1,4 +1,5 @@
 import LogFormat
+import LogStorage
 import RaftNode
 
 /// Captures the state machine for snapshots and completes the requests that wait for them.

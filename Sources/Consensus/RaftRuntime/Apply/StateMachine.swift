@@ -1,5 +1,6 @@
 public import LogBuffers
 public import LogFormat
+public import LogStorage
 public import RaftNode
 
 /// A log entry that Raft has committed. It is durable on a majority and is never rolled back.
@@ -123,9 +124,3 @@ extension StateMachine {
   /// The default snapshot policy.
   public static var snapshots: SnapshotPolicy { SnapshotPolicy() }
 }
-
-/// A closure that serializes a captured state into a snapshot.
-///
-/// It runs on a background thread while the state machine continues to apply entries. Throwing an
-/// error abandons the snapshot.
-public typealias StateCapture = @Sendable (inout StateWriter) throws -> Void

@@ -1,5 +1,6 @@
 import LogFormat
 import LogIO
+import LogStorage
 import RaftNode
 import Synchronization
 

@@ -267,7 +267,7 @@ extension Bytes {
   fileprivate var nonZeroPagesEnd: Int {
     var end = count
     while end > 0 {
-      let start = max(0, (end - 1) / Layout.page * Layout.page)
+      let start = Swift.max(0, (end - 1) / Layout.page * Layout.page)
       if !self[start..<end].span.isZero { break }
       end = start
     }

@@ -1,7 +1,11 @@
 public import LogBuffers
 import LogFormat
-import LogRecovery
-import RaftNode
+package import LogRecovery
+
+/// A closure that serializes a captured state into a snapshot.
+///
+/// It runs on a background thread and may block. Throwing an error abandons the snapshot.
+public typealias StateCapture = @Sendable (inout StateWriter) throws -> Void
 
 /// Streams a state machine's state into a snapshot.
 ///
@@ -17,7 +21,7 @@ public struct StateWriter: ~Copyable {
   private let sink: (Bytes) throws -> Void
 
   /// Creates a writer that passes each completed block to `sink`.
-  init(_ sink: @escaping (Bytes) throws -> Void) { self.sink = sink }
+  package init(_ sink: @escaping (Bytes) throws -> Void) { self.sink = sink }
 
   /// Appends bytes to the snapshot, without recording their length.
   ///
@@ -45,7 +49,7 @@ public struct StateWriter: ~Copyable {
     try write(record)
   }
 
-  mutating func flush() throws {
+  package mutating func flush() throws {
     guard block.count > 0 else { return }
     var full = ByteWriter(capacity: SnapshotEncoder.blockBytes)
     swap(&full, &block)
@@ -92,7 +96,7 @@ public struct StateReader {
     nextBlock = { nil }
   }
 
-  init(_ state: SnapshotStateReader) {
+  package init(_ state: SnapshotStateReader) {
     var state = state
     remaining = state.remaining
     nextBlock = { try state.next() }

@@ -1,0 +1,26 @@
+public import LogBuffers
+public import LogFormat
+
+/// An application's entry in a log, with its payload decoded by a `LogCodec`.
+public struct LogEntry<Value: Sendable>: Sendable {
+  /// The entry's index. In a replicated log, Raft's internal entries leave gaps between indices.
+  public let index: LogIndex
+  /// The Raft term in which the entry was appended.
+  public let term: Term
+  /// The value that the application appended.
+  public let value: Value
+
+  /// Creates an entry, for example to test a consumer without a log.
+  public init(index: LogIndex, term: Term, value: Value) {
+    self.index = index
+    self.term = term
+    self.value = value
+  }
+}
+
+extension LogEntry<Bytes> {
+  /// The bytes that the application appended. This is another name for `value`.
+  public var payload: Bytes { value }
+}
+
+extension LogEntry: Equatable where Value: Equatable {}

@@ -1,0 +1,18 @@
+public import LogFormat
+
+/// The place in a log at which a read starts. It is resolved when the iteration begins.
+public enum ReadPosition: Hashable, Sendable {
+  /// The first retained entry.
+  case earliest
+  /// The entry after the current end of the log.
+  case latest
+  /// The first entry at or after this index. The read fails with `compacted` if entries from this
+  /// index onward have been trimmed.
+  case index(LogIndex)
+  /// The first entry that the snapshot of a `SegmentedLog` does not cover. On a log without such a
+  /// snapshot, this is the same as `earliest`.
+  case afterSnapshot
+
+  /// The first entry after `index`. Use this to resume after the last processed entry, or after 0.
+  public static func after(_ index: LogIndex) -> Self { .index(min(index, .max - 1) + 1) }
+}
