@@ -105,7 +105,7 @@ final class SingleNodeFixture {
   func propose(_ payloads: [Bytes], fence: Term? = nil) -> RequestOutcome? {
     lastRequestID += 1
     let id = RequestID(rawValue: lastRequestID)
-    step(.propose(id, payloads, fence: fence))
+    step(.propose(id, payloads, ProposalOptions(fence: fence)))
     return outcomes[id]
   }
 

@@ -2,6 +2,7 @@ import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
+import LogStorage
 import Raft
 import RaftNode
 import SimulatedIO

@@ -2,6 +2,7 @@ import CoreMetrics
 import LogBuffers
 import LogFormat
 import Raft
+import RaftNode
 import RaftRuntime
 import Synchronization
 import Testing
@@ -13,7 +14,9 @@ import Testing
   private func add(_ name: String, count: Int = 1, bytes: Int = 1, fence: Term? = nil) -> Bool {
     let payloads = (0..<count).map { _ in Bytes([UInt8](repeating: 0, count: bytes)) }
     return queue.add(
-      ProposalQueue.Item(payloads: payloads, fence: fence) { [outcomes] in outcomes.add(name, $0) })
+      ProposalQueue.Item(payloads: payloads, options: ProposalOptions(fence: fence)) { [outcomes] in
+        outcomes.add(name, $0)
+      })
   }
 
   private func next() -> ProposalQueue.ProposalBatch? {
@@ -25,10 +28,10 @@ import Testing
     queue.rearm()
     #expect(add("d", fence: 7), "expected another wake-up after rearming")
     let batch = next()
-    #expect(batch?.payloads.count == 6 && batch?.fence == nil)
+    #expect(batch?.payloads.count == 6 && batch?.options.fence == nil)
     batch?.resolve(.done(LogPosition(term: 3, index: 16)))
     #expect(outcomes.all == ["a 12", "b 13", "c 16"])
-    #expect(next()?.fence == 7 && next() == nil)
+    #expect(next()?.options.fence == 7 && next() == nil)
   }
 
   @Test func batchSizeIsLimited() {
@@ -48,7 +51,7 @@ import Testing
     _ = add("c", fence: 7)
     _ = add("d")
     #expect(!isHeld(), "a different fence ends the batch")
-    #expect(next()?.fence == 7)
+    #expect(next()?.options.fence == 7)
     for i in 0..<3 { _ = add("\(i)", bytes: 400_000) }
     #expect(!isHeld(), "the batch is full")
   }

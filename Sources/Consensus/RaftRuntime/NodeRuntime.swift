@@ -57,7 +57,8 @@ package final class NodeRuntime: Sendable {
     _ reply: consuming @escaping @Sendable (RequestOutcome) -> Void
   ) {
     proposals.submit(
-      ProposalQueue.Item(payloads: payloads, fence: fence, reply: reply), context: loop)
+      ProposalQueue.Item(payloads: payloads, options: ProposalOptions(fence: fence), reply: reply),
+      context: loop)
   }
 
   /// Proposes entries atomically and returns a promise for the position of the last one.

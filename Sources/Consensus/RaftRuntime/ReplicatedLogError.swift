@@ -24,6 +24,8 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     public static let overloaded = Code(description: "overloaded")
     /// The request's fence is not the current term. The request had no effect.
     public static let fenced = Code(description: "fenced")
+    /// The condition of a conditional append does not hold; see `lastIndex`. Nothing was appended.
+    public static let unexpectedIndex = Code(description: "unexpectedIndex")
     /// The request may have taken effect, or may still do so. Retrying an append can duplicate its
     /// entries.
     public static let unknownOutcome = Code(description: "unknownOutcome")
@@ -55,6 +57,9 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   public let message: String
   /// The node that is believed to be the leader, if the code is `notLeader` and a leader is known.
   public let leader: NodeID?
+  /// The index of the leader's last entry, if the code is `unexpectedIndex`. That entry may not be
+  /// committed yet.
+  public private(set) var lastIndex: LogIndex?
   /// True if `leader` is the target of a leadership transfer that may still fail.
   private(set) var isDuringTransfer = false
 
@@ -130,6 +135,11 @@ extension ReplicatedLogError {
       )
     case .fenced(let current):
       self.init(.fenced, "the fence does not match the current term \(current)")
+    case .unexpectedIndex(let last):
+      self.init(
+        .unexpectedIndex,
+        "the last entry has index \(last), not the expected index; nothing was appended")
+      lastIndex = last
     case .tooLarge(let bytes, let limit):
       self.init(.tooLarge, "entry or append too large: \(bytes) bytes (limit \(limit))")
     case .tooManyEntries(let entries, let limit):

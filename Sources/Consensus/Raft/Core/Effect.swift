@@ -118,9 +118,12 @@ public enum RejectionReason: Hashable, Sendable {
   case overloaded(waiting: Int, limit: Int, unit: LoadUnit)
   /// The proposal's fence does not match the current term.
   case fenced(current: Term)
+  /// The last application entry has this index, which is not `Proposal.expectedLastIndex`.
+  case unexpectedIndex(last: LogIndex)
   /// A leadership transfer is in progress.
   case transferring(to: NodeID)
-  /// The leader has not yet committed an entry in its term (Raft dissertation 6.4).
+  /// The leader has not yet committed an entry in its term (Raft dissertation 6.4). For a
+  /// conditional proposal, it must also have applied that entry.
   case leaderNotReady
   /// The previous membership change, at this index, is not yet committed.
   case changePending(at: LogIndex)

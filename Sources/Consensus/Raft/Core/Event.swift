@@ -17,7 +17,10 @@ public enum Event: Sendable {
   /// Reports whether the disk has space for more entries.
   case hasSpace(Bool)
   /// The state machine has applied all entries through this index.
-  case applied(LogIndex)
+  ///
+  /// `lastDataIndex` is the last application entry among them, including compacted entries. It is
+  /// needed only to check `Proposal.expectedLastIndex`.
+  case applied(LogIndex, lastDataIndex: LogIndex = 0)
   /// An `Effect.fetch` completed. It read `bytes` bytes of entries, ending at index `last`.
   case fetched(FetchID, last: LogIndex, bytes: Int)
   /// An `Effect.fetch` found a sealed segment that starts at the requested entry and can be sent as
@@ -81,6 +84,11 @@ public struct Proposal: Hashable, Sendable {
   public var bytes: Int
   /// If set, the proposal is rejected unless the current term equals this value.
   public var fence: Term?
+  /// If set, the proposal is rejected unless the leader's last application entry, which may be
+  /// uncommitted, has this index. The index is 0 if there has never been such an entry.
+  public var expectedLastIndex: LogIndex?
+  /// The kind of the entries. Only `data` entries count as application entries.
+  public var kind = EntryKind.data
 
   /// Creates a proposal, by default without a fence.
   public init(id: RequestID, count: Int, bytes: Int, fence: Term? = nil) {

@@ -111,7 +111,9 @@ public struct RaftCore: ~Copyable {
     case .hasSpace(let hasSpace):
       server.hasSpace = hasSpace
       if !hasSpace, !isHalted, !server.isInstallingSnapshot { server.compact(through: .max) }
-    case .applied(let index): server.markApplied(through: index)
+    case .applied(let index, let lastDataIndex):
+      server.markApplied(through: index)
+      server.appliedDataIndex = lastDataIndex
     case .fetched(let fetch, let last, let bytes):
       withLeader { leader, server in
         leader.sendFetchedEntries(fetch, last: last, bytes: bytes, &server)

@@ -29,6 +29,8 @@ struct ServerState: ~Copyable {
   var corruptSnapshot: UID?
   /// False while the disk is full. The node then does not campaign unless it is the sole voter.
   var hasSpace = true
+  /// The index of the last application entry, as of the latest `Event.applied`.
+  var appliedDataIndex: LogIndex = 0
   /// The number of failed elections since this node last knew a leader. Used for backoff.
   var failedElections = 0
 

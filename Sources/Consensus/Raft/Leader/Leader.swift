@@ -20,6 +20,8 @@ struct Leader: ~Copyable {
   let term: Term
   /// The index of the no-op entry appended at the start of the term.
   let noopIndex: LogIndex
+  /// The index of the last application entry of this term, if there is one.
+  private var lastDataIndex: LogIndex? = nil
   /// The progress of every other member, sorted by ID.
   var peers: [Progress]
   var configuration: ConfigurationEntry
@@ -100,6 +102,12 @@ struct Leader: ~Copyable {
     guard proposal.count > 0, proposal.bytes >= 0,
       UInt64(proposal.count) < Layout.indexMax - server.log.last.index
     else { return .malformed }
+    if let expected = proposal.expectedLastIndex {
+      // The core does not know the kinds of the entries of earlier terms until they are applied.
+      guard lastDataIndex != nil || server.log.applied >= noopIndex else { return .leaderNotReady }
+      let last = lastDataIndex ?? server.appliedDataIndex
+      if last != expected { return .unexpectedIndex(last: last) }
+    }
     let limit = server.options.uncommittedBytesMax
     // An entry can commit before the leader's own write completes. It occupies memory until that
     // write is done, so pending writes also count toward the limit.
@@ -120,6 +128,7 @@ struct Leader: ~Copyable {
     let last = server.log.last.index + LogIndex(proposal.count)
     proposals.append(PendingProposal(proposer: proposer, last: last, bytes: proposal.bytes))
     uncommittedBytes += proposal.bytes
+    if proposal.kind == .data { lastDataIndex = last }
     load.add(proposal, at: server.now)
     append(proposal.count, bytes: proposal.bytes, from: proposer.origin, &server)
     replicateAll(&server)

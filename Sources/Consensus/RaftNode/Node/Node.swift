@@ -152,7 +152,7 @@ package struct Node: ~Copyable {
     case .deadline:
       retryWritesIfDue()
       if let deadline = core.deadline, deadline <= now { step(.deadline) }
-    case .propose(let id, let payloads, let fence): propose(id, payloads, fence)
+    case .propose(let id, let payloads, let options): propose(id, payloads, options)
     case .read(let id): step(.read(id))
     case .changeMembers(let id, let change): step(.changeMembers(id, change))
     case .transferLeadership(let id, let target): step(.transferLeadership(id, to: target))
@@ -162,11 +162,11 @@ package struct Node: ~Copyable {
     case .segmentScrubbed(let uid, let result): segmentScrubbed(uid, result)
     case .filesScrubbed(let result): filesScrubbed(result)
     case .scrub: scrub()
-    case .applied(let index):
+    case .applied(let index, _, let lastDataIndex):
       applied = max(applied, index)
-      step(.applied(index))
+      step(.applied(index, lastDataIndex: lastDataIndex))
       takeSnapshotIfDue()
-    case .snapshotCaptured(let index): snapshotCaptured(at: index)
+    case .snapshotCaptured(let index, _): snapshotCaptured(at: index)
     case .snapshotSaved(let uid, let result): snapshotSaved(uid, result)
     case .segmentVerified(let uid, let result): segmentVerified(uid, result)
     case .snapshotVerified(let uid, let isValid): snapshotVerified(uid, isValid: isValid)
@@ -313,17 +313,19 @@ package struct Node: ~Copyable {
   }
 
   private mutating func propose(
-    _ id: RequestID, _ payloads: [Bytes], _ fence: Term?
+    _ id: RequestID, _ payloads: [Bytes], _ options: ProposalOptions
   ) {
-    let entries = PayloadBatch(payloads, kind: .data)
+    let entries = PayloadBatch(payloads, kind: options.kind)
     if let reason = Self.rejectionReason(for: payloads, entryBytesMax: engine.options.entryBytesMax)
     {
       effects.append(.resolve(id, .rejected(reason)))
       return
     }
-    step(
-      .propose(Proposal(id: id, count: payloads.count, bytes: entries.bytes, fence: fence)),
-      with: .entries(entries))
+    var proposal = Proposal(
+      id: id, count: payloads.count, bytes: entries.bytes, fence: options.fence)
+    proposal.expectedLastIndex = options.expectedLastIndex
+    proposal.kind = options.kind
+    step(.propose(proposal), with: .entries(entries))
   }
 
   private mutating func fetchCompleted(_ fetch: FetchID, _ result: Result<[StoredBatch], LogError>)

@@ -11,7 +11,7 @@ package enum NodeEvent: Sendable {
   /// `Node.deadline` has passed.
   case deadline
   /// A client proposes entries, which are appended atomically.
-  case propose(RequestID, [Bytes], fence: Term?)
+  case propose(RequestID, [Bytes], ProposalOptions)
   /// A client requests a linearizable read.
   case read(RequestID)
   /// A client requests a membership change.
@@ -34,12 +34,15 @@ package enum NodeEvent: Sendable {
   /// A client requests a scrub of the log, its metadata and the snapshots.
   case scrub
   /// The state machine has applied all entries through this index.
-  case applied(LogIndex)
+  ///
+  /// `firstRetained` is the first index that the log must keep, or `nil` if the state machine
+  /// retains no entries. See `Event.applied` for `lastDataIndex`.
+  case applied(LogIndex, firstRetained: LogIndex? = nil, lastDataIndex: LogIndex = 0)
   /// The state machine failed to apply an entry or to restore a snapshot.
   case stateMachineFailed(String)
   /// The state machine captured its state at this index. If the node needs the snapshot, it emits
   /// `saveSnapshot` in the same step.
-  case snapshotCaptured(LogIndex)
+  case snapshotCaptured(LogIndex, firstRetained: LogIndex? = nil)
   /// A `saveSnapshot` effect finished. The result is the size of the synced file in bytes.
   case snapshotSaved(UID, Result<Int, any Error>)
   /// A `verifySnapshot` effect finished. `isValid` is `nil` after a transient error.

@@ -17,7 +17,8 @@ struct PayloadBatch: Sendable {
 
   /// Extracts the payloads of a proposal that a follower has forwarded.
   init(_ batch: Batch) throws(FormatError) {
-    self.init(try batch.entries().map(\.payload), kind: .data)
+    let entries = try batch.entries()
+    self.init(entries.map(\.payload), kind: entries[0].kind)
   }
 
   /// The uncompressed size of the encoded batch, in bytes.

@@ -79,6 +79,8 @@ extension ByteWriter {
       u64(request.sequence)
       u8(request.proposal.fence == nil ? 0 : 1)
       u64(request.proposal.fence ?? 0)
+      u8(request.proposal.expectedLastIndex == nil ? 0 : 1)
+      u64(request.proposal.expectedLastIndex ?? 0)
       return .propose
     case .proposeReply(let reply):
       u64(reply.id.rawValue)
@@ -107,6 +109,7 @@ extension ByteWriter {
       case .rejected(.overloaded(let pending, let limit, _)):
         (.overloaded, UInt64(pending), UInt64(limit))
       case .rejected(.fenced(let current)): (.fenced, current, 0)
+      case .rejected(.unexpectedIndex(let last)): (.unexpectedIndex, last, 0)
       case .rejected(.transferring(let target)): (.transferring, target, 0)
       case .rejected(.malformed): (.malformed, 0, 0)
       case .rejected(.noSpace): (.noSpace, 0, 0)

@@ -12,7 +12,7 @@ package import Raft
 ///
 ///     offset size
 ///          0    4  CRC32C of bytes 4 ..< 40 + n
-///          4    1  version: 2
+///          4    1  version: 3
 ///          5    1  kind (see below)
 ///          6    2  reserved, zero
 ///          8    8  sender ID
@@ -38,7 +38,7 @@ package import Raft
 ///      9 timeout now
 ///     10 read            request ID, boot
 ///     11 read reply      request ID, boot, index?
-///     12 propose         request ID, boot, sequence, fence term?                   one batch
+///     12 propose         request ID, boot, sequence, fence term?, last index?      one batch
 ///     13 propose reply   request ID, boot, u8 outcome, two outcome arguments
 ///     14 repair          first index, last index, partial batch flag
 ///     15 repair reply    first index, compacted index, term, loss flag             batches
@@ -54,7 +54,7 @@ package import Raft
 ///               file size
 ///     segment   UID, position before the first entry, last position, file size, u32 digest
 package struct Packet: Sendable {
-  static let version: UInt8 = 2
+  static let version: UInt8 = 3
   static let headerBytes = 40
   /// The size limit for the fields of a message. The largest field is a configuration.
   static let fieldBytesMax = 2 << 20
@@ -117,6 +117,7 @@ enum OutcomeKind: UInt8 {
   case transferring = 6
   case malformed = 7
   case noSpace = 8
+  case unexpectedIndex = 9
 }
 
 /// The wire codes for the result of an AppendEntries request.

@@ -149,7 +149,10 @@ struct PacketReader: ~Escapable {
     let boot = try boot()
     let sequence = try reader.counter()
     let isFenced = try flag()
-    let fence = try reader.counter()
+    // The conditions are only compared, so they can have any value.
+    let fence = try reader.u64()
+    let isConditional = try flag()
+    let expectedLastIndex = try reader.u64()
     guard batches.count == 1, let batch = batches.first, batch.header.firstIndex == 1 else {
       throw FormatError(.inconsistent, "a proposal must be one batch that starts at index 1")
     }
@@ -160,8 +163,14 @@ struct PacketReader: ~Escapable {
       throw FormatError(
         .inconsistent, "proposal has \(bytes) bytes (limit \(Layout.entryBytesMax))")
     }
-    let proposal = Proposal(
+    let kind = try batch.rows()[0].kind
+    guard kind == .data || kind == .retention else {
+      throw FormatError(.inconsistent, "a follower cannot propose entries of kind \(kind)")
+    }
+    var proposal = Proposal(
       id: id, count: batch.header.count, bytes: bytes, fence: isFenced ? fence : nil)
+    proposal.expectedLastIndex = isConditional ? expectedLastIndex : nil
+    proposal.kind = kind
     return ProposeRequest(proposal: proposal, boot: boot, sequence: sequence)
   }
 
@@ -197,6 +206,7 @@ struct PacketReader: ~Escapable {
     return switch kind {
     case .done: .done(LogPosition(term: a, index: b))
     case .unknown: .unknown
+    case .unexpectedIndex: .rejected(.unexpectedIndex(last: a))
     case .notLeader: .rejected(.notLeader(hint: nil))
     // The unit is not encoded, because the limit on proposals is always in bytes.
     case .overloaded: .rejected(.overloaded(waiting: Int(a), limit: Int(b), unit: .bytes))

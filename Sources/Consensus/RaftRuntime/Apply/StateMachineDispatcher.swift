@@ -1,6 +1,7 @@
 import LogBuffers
 import LogFormat
 import Raft
+import RaftNode
 
 /// Dispatches commands and reads to the state machine, from any thread. Concurrent reads share one
 /// ReadIndex request and one wake-up of the state machine's lane.
@@ -30,7 +31,8 @@ final class StateMachineDispatcher: Sendable {
 
   /// Proposes a command and completes `proposer` with the state machine's output.
   func perform(_ command: Bytes, fence: Term?, for proposer: AnyProposalWaiter) {
-    let item = ProposalQueue.Item(payloads: [command], fence: fence) { [self] outcome in
+    let item = ProposalQueue.Item(payloads: [command], options: ProposalOptions(fence: fence)) {
+      [self] outcome in
       switch outcome.result {
       case .success(let position): register(proposer, at: position.index)
       case .failure(let error): proposer.fail(error)

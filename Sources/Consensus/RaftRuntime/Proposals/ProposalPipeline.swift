@@ -88,7 +88,7 @@ final class ProposalPipeline: @unchecked Sendable {
     }
     batching.batchProposed(batch.count, at: host.now)
     let id = requests.register(batch, at: host.now)
-    context.step(.propose(id, batch.payloads, fence: batch.fence))
+    context.step(.propose(id, batch.payloads, batch.options))
   }
 
   /// Registers the callback for a membership change or a leadership transfer. Returns the request

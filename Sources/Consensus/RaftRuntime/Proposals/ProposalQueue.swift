@@ -1,7 +1,8 @@
 import DequeModule
 package import LogBuffers
-package import LogFormat
+import LogFormat
 package import Raft
+package import RaftNode
 import Synchronization
 
 /// A bounded, thread-safe queue that passes proposals to the event loop in batches.
@@ -15,17 +16,18 @@ package final class ProposalQueue: Sendable {
   /// A request to append entries atomically. It is noncopyable so that it cannot be queued twice.
   package struct Item: ~Copyable, Sendable {
     package let payloads: [Bytes]
-    package let fence: Term?
+    package let options: ProposalOptions
     /// Receives the outcome. It is normally called on the event loop, but runs on a submitting
     /// thread if the proposal is rejected immediately or the host has shut down.
     package let reply: @Sendable (RequestOutcome) -> Void
     fileprivate let bytes: Int
 
     package init(
-      payloads: [Bytes], fence: Term? = nil, reply: @escaping @Sendable (RequestOutcome) -> Void
+      payloads: [Bytes], options: ProposalOptions = ProposalOptions(),
+      reply: @escaping @Sendable (RequestOutcome) -> Void
     ) {
       self.payloads = payloads
-      self.fence = fence
+      self.options = options
       self.reply = reply
       bytes = payloads.reduce(0) { $0 + $1.count + Layout.tableRow }
     }
@@ -41,7 +43,7 @@ package final class ProposalQueue: Sendable {
   ///
   /// Each proposal is merged into its batch on arrival, so dequeuing needs no work per proposal.
   package struct ProposalBatch: Sendable {
-    package let fence: Term?
+    package let options: ProposalOptions
     package private(set) var payloads: [Bytes] = []
     private var completions: [Completion] = []
     private(set) var bytes = 0
@@ -52,7 +54,7 @@ package final class ProposalQueue: Sendable {
     fileprivate var deadline: Duration?
 
     fileprivate init(_ first: consuming Item, sequence: UInt64, _ metrics: ProposalMetrics) {
-      (fence, self.sequence, self.metrics) = (first.fence, sequence, metrics)
+      (options, self.sequence, self.metrics) = (first.options, sequence, metrics)
       add(first)
     }
 
@@ -60,10 +62,12 @@ package final class ProposalQueue: Sendable {
     package var count: Int { completions.count }
 
     /// Adds the proposal to the batch and sets `item` to nil, if the proposal fits and has the same
-    /// fence as the batch. Otherwise leaves both unchanged.
+    /// options as the batch. Otherwise leaves both unchanged. The leader checks a condition once
+    /// per batch, so conditional proposals are never merged.
     fileprivate mutating func addIfFits(_ item: inout Item?) {
       guard let new = item.take() else { return }
-      if new.fence == fence, bytes + new.bytes <= ProposalQueue.batchBytesMax,
+      if new.options == options, options.expectedLastIndex == nil,
+        bytes + new.bytes <= ProposalQueue.batchBytesMax,
         payloads.count + new.payloads.count <= Layout.batchEntriesMax
       {
         add(new)

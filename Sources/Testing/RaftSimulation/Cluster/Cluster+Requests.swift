@@ -85,7 +85,9 @@ extension Cluster {
     }
     step(
       member,
-      .propose(register(.proposal(entries, fence: fence), of: member), payloads, fence: fence)
+      .propose(
+        register(.proposal(entries, fence: fence), of: member), payloads,
+        ProposalOptions(fence: fence))
     )
   }
 

@@ -13,7 +13,7 @@ extension Event {
     case .storageFailed(let fault): "storage failed: \(fault)"
     case .stop(let reason): "stop: \(reason)"
     case .hasSpace(let hasSpace): hasSpace ? "disk space available" : "disk full"
-    case .applied(let index): "applied \(index)"
+    case .applied(let index, _): "applied \(index)"
     case .fetched(_, let last, _): "fetched through \(last)"
     case .segmentAvailable(_, let segment): "segment available through \(segment.last)"
     case .read: "read"
@@ -148,6 +148,7 @@ extension RequestOutcome {
 extension RejectionReason {
   var transcriptText: String {
     switch self {
+    case .unexpectedIndex(let last): "the last entry is \(last)"
     case .notLeader(let hint): "not leader\(hint.map { ", try \($0)" } ?? "")"
     case .overloaded(let pending, let limit, _): "overloaded, \(pending) pending (limit \(limit))"
     case .fenced(let current): "fenced in term \(current)"

@@ -1,0 +1,15 @@
+package import LogFormat
+
+/// The kind of a proposal's entries, and the conditions under which the leader accepts them. See
+/// the properties of `Proposal`.
+package struct ProposalOptions: Hashable, Sendable {
+  package var fence: Term?
+  package var expectedLastIndex: LogIndex?
+  package var kind: EntryKind
+
+  package init(fence: Term? = nil, expectedLastIndex: LogIndex? = nil, kind: EntryKind = .data) {
+    self.fence = fence
+    self.expectedLastIndex = expectedLastIndex
+    self.kind = kind
+  }
+}
