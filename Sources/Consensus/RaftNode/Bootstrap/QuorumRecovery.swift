@@ -164,7 +164,8 @@ package struct QuorumRecovery: Sendable {
     seed: UInt64, reporter: StorageReporter, progress: (LogIndex) -> Void = { _ in }
   ) throws(LogError) -> UID {
     var random = SplitMix64(seed: seed)
-    let (group, incarnation) = (UID(using: &random), UID(using: &random))
+    let incarnation = UID(using: &random)
+    let group = UID(inheritingFrom: self.group, through: last.index, by: incarnation)
     let plan = try LogOpener.open(
       target, options: options.engine, group: group, incarnation: incarnation, isMember: true,
       seed: random.next(), reporter: reporter)
