@@ -4,7 +4,7 @@ package import LogIO
 package import Raft
 package import RaftNode
 
-/// The thread-safe interface of a running node, on which `ReplicatedLog` is built.
+/// The thread-safe interface of a running node, on which `ClusterNode` is built.
 ///
 /// Every request completes exactly once, on an unspecified thread. The class is not generic over
 /// the state machine, so that the append path is specialized within this module.
@@ -13,8 +13,8 @@ package final class NodeRuntime: Sendable {
   private static let successorTimeout = Duration.seconds(5)
 
   package let leaderTimeout: Duration
-  private let host: any NodeHost
-  private let applier: any AnyApplier
+  package let host: any NodeHost
+  private let applier: Applier
   private let loop: NodeLoop
   /// The same object as `loop.proposals`. Storing it here saves a retain for every proposal.
   private let proposals: ProposalPipeline
@@ -25,12 +25,15 @@ package final class NodeRuntime: Sendable {
   /// `onStop` is called once when the node has stopped, with nil after a clean shutdown.
   package init(
     _ options: ReplicatedLogOptions, host: any NodeHost, directory: any StorageDirectory,
-    applier: any AnyApplier, onStop: @escaping @Sendable ((any Error)?) -> Void
+    applier: Applier, leadership: LeadershipPublisher,
+    onStop: @escaping @Sendable ((any Error)?) -> Void
   ) {
     leaderTimeout = options.leaderTimeout
     self.host = host
     self.applier = applier
-    loop = NodeLoop(options, host: host, directory: directory, applier: applier, onStop: onStop)
+    loop = NodeLoop(
+      options, host: host, directory: directory, applier: applier, leadership: leadership,
+      onStop: onStop)
     proposals = loop.proposals
     dispatcher = StateMachineDispatcher(loop, host: host, applier: applier)
   }
@@ -53,26 +56,28 @@ package final class NodeRuntime: Sendable {
 
   /// Proposes entries atomically.
   package func submit(
-    _ payloads: consuming [Bytes], fence: Term?,
+    _ payloads: consuming [Bytes], options: ProposalOptions,
     _ reply: consuming @escaping @Sendable (RequestOutcome) -> Void
   ) {
     proposals.submit(
-      ProposalQueue.Item(payloads: payloads, options: ProposalOptions(fence: fence), reply: reply),
+      ProposalQueue.Item(payloads: payloads, options: options, reply: reply),
       context: loop)
   }
 
   /// Proposes entries atomically and returns a promise for the position of the last one.
-  package func enqueue(_ payloads: [Bytes], fence: Term?) -> Promise<
+  package func enqueue(_ payloads: [Bytes], options: ProposalOptions) -> Promise<
     LogPosition, ReplicatedLogError
   > {
     let reply = Reply<LogPosition>()
-    submit(payloads, fence: fence) { reply.complete($0.result) }
+    submit(payloads, options: options) { reply.complete($0.result) }
     return reply
   }
 
   /// Proposes a command. The waiter's output type must be that of the node's state machine.
-  @unsafe package func perform(_ command: Bytes, fence: Term?, for waiter: AnyProposalWaiter) {
-    dispatcher.perform(command, fence: fence, for: waiter)
+  @unsafe package func perform(
+    _ command: Bytes, options: ProposalOptions, for waiter: AnyProposalWaiter
+  ) {
+    dispatcher.perform(command, options: options, for: waiter)
   }
 
   // MARK: Reads
@@ -84,11 +89,31 @@ package final class NodeRuntime: Sendable {
   /// Reads the local state, which may be stale. `waiter` must have the same type as for `read`.
   @unsafe package func readLocally(_ waiter: AnyReadWaiter) { dispatcher.readLocally(waiter) }
 
-  /// Waits until the entry at `index` is committed, and returns a page that starts there.
-  package func committedPage(from index: LogIndex) async throws(ReplicatedLogError) -> CommittedPage
+  /// Attempts a read with the given consistency. `waiter` must have the same type as for `read`.
+  @unsafe package func read(_ waiter: AnyReadWaiter, _ consistency: ReadConsistency) {
+    switch consistency {
+    case .linearizable: dispatcher.read(waiter)
+    case .local: dispatcher.readCommitted(waiter)
+    }
+  }
+
+  /// Reads the applied index and the retained range.
+  package func appliedState(_ consistency: ReadConsistency) async throws(ReplicatedLogError)
+    -> AppliedState
   {
-    try await onLoop { loop, reply in
-      loop.subscriptions.requestPage(from: index, reply, context: loop)
+    try await waitingForLeader(isForwarded: true) { unsafe read(SummaryWaiter($0), consistency) }
+  }
+
+  /// Waits until the entry at `index` is committed, and returns a page that starts there.
+  ///
+  /// If `last` is set, the page ends there at the latest, and the wait lasts about `leaderTimeout`.
+  package func committedPage(from index: LogIndex, through last: LogIndex?)
+    async throws(ReplicatedLogError) -> CommittedPage
+  {
+    let deadline = last == nil ? nil : host.now + leaderTimeout
+    return try await onLoop { loop, reply in
+      loop.subscriptions.requestPage(
+        .init(index: index, last: last ?? .max, deadline: deadline, reply: reply), context: loop)
     }
   }
 
@@ -181,7 +206,8 @@ package final class NodeRuntime: Sendable {
     }
   }
 
-  private func waitForRetry() async throws(ReplicatedLogError) {
+  /// Pauses between two attempts of a request.
+  package func waitForRetry() async throws(ReplicatedLogError) {
     try await onLoop { loop, reply in loop.proposals.waitForRetry(reply, context: loop) }
   }
 

@@ -3,12 +3,8 @@ package import Raft
 
 /// The reason that a request to a replicated log failed.
 ///
-/// Check `code` before retrying a write. After `unknownOutcome`, `unknownOutput`, `sessionExpired`
-/// or `cancelled`, the write may have taken effect, so a retry could apply it twice.
-///
-///     do {
-///       try await log.append([payload])
-///     } catch where error.code == .notLeader || error.code == .overloaded {
+/// Check `mayHaveTakenEffect` before retrying a write. If it is `true`, a retry could apply the
+/// write twice, unless the write has an idempotency key or a condition. catch where error.code == .notLeader || error.code == .overloaded {
 ///       // The entry was not appended. It is safe to retry.
 ///     }
 public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvertible {
@@ -17,7 +13,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     /// The name of the code.
     public let description: String
 
-    /// No leader accepted the request within `ReplicatedLogOptions.leaderTimeout`, or the request
+    /// No leader accepted the request within `NodeConfiguration.requestTimeout`, or the request
     /// must be made on the leader and this node is a follower. It had no effect and can be retried.
     public static let notLeader = Code(description: "notLeader")
     /// Too many requests are pending. The request had no effect; retry after some have completed.
@@ -32,22 +28,26 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     /// The entry is committed, but the state machine's output is not available on this node.
     ///
     /// For example, the node stopped before applying the entry, or received it as part of a
-    /// snapshot.
+    /// snapshot. A command that repeats an idempotency key fails with this code if the original
+    /// output is no longer cached.
     public static let unknownOutput = Code(description: "unknownOutput")
     /// An entry, or the entire append, exceeds a size limit. The request had no effect.
     public static let tooLarge = Code(description: "tooLarge")
-    /// The append is empty, or the membership change or leadership transfer is not possible in the
-    /// current configuration. The request had no effect.
+    /// An argument is invalid, or the membership change or leadership transfer is not possible in
+    /// the current configuration. The request had no effect.
     public static let invalidRequest = Code(description: "invalidRequest")
-    /// The requested entries have been replaced by a snapshot.
+    /// The requested entries are no longer retained; see `firstIndex`.
     public static let compacted = Code(description: "compacted")
-    /// The node was stopped or has halted. If it halted, `ReplicatedLog.run()` throws the cause.
+    /// The node was stopped or has failed. If it failed, `ClusterNode.run()` throws the cause.
     public static let stopped = Code(description: "stopped")
     /// A disk is full or has failed, stored entries are corrupt, or a snapshot could not be taken.
     public static let storage = Code(description: "storage")
-    /// The client session was evicted. Its last command may or may not have been applied.
-    public static let sessionExpired = Code(description: "sessionExpired")
-    /// The calling task was cancelled. The request may still take effect.
+    /// `ClusterNode.run()` was not called within `NodeConfiguration.requestTimeout`.
+    public static let notRunning = Code(description: "notRunning")
+    /// The codec cannot encode a value, or cannot decode the entry at `index`.
+    public static let codec = Code(description: "codec")
+    /// The calling task was cancelled. If it was cancelled before the call, the request had no
+    /// effect.
     public static let cancelled = Code(description: "cancelled")
   }
 
@@ -60,13 +60,25 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   /// The index of the leader's last entry, if the code is `unexpectedIndex`. That entry may not be
   /// committed yet.
   public private(set) var lastIndex: LogIndex?
+  /// The index from which entries can still be read, if the code is `compacted`.
+  public private(set) var firstIndex: LogIndex?
+  /// The index of the entry concerned, if the code is `unknownOutput` or decoding failed.
+  public private(set) var index: LogIndex?
+  /// The reason that the node failed, if the code is `stopped` and `run()` throws a `NodeError`.
+  public private(set) var nodeError: NodeError?
+  /// Whether a write may have been committed despite the error, or may still be.
+  public private(set) var mayHaveTakenEffect: Bool
   /// True if `leader` is the target of a leadership transfer that may still fail.
   private(set) var isDuringTransfer = false
+  /// True if the code is `unknownOutput` and a retry with the same idempotency key cannot help.
+  package private(set) var isOutputEvicted = false
 
-  package init(_ code: Code, _ message: String, leader: NodeID? = nil) {
+  package init(_ code: Code, _ message: String, leader: NodeID? = nil, index: LogIndex? = nil) {
     self.code = code
     self.message = message
     self.leader = leader
+    self.index = index
+    mayHaveTakenEffect = code == .unknownOutcome || code == .unknownOutput || code == .cancelled
   }
 
   /// The same text as `message`.
@@ -78,15 +90,41 @@ extension ReplicatedLogError {
     .unknownOutcome,
     "outcome unknown: the request may have been committed; check whether it took "
       + "effect before retrying")
-  static let stopped = ReplicatedLogError(.stopped, "the node was stopped")
+  package static let stopped = ReplicatedLogError(.stopped, "the node was stopped")
   package static let cancelled = ReplicatedLogError(
     .cancelled, "the task was cancelled; the request may still take effect")
 
-  package static func sessionExpired(_ id: UInt64) -> ReplicatedLogError {
-    ReplicatedLogError(
-      .sessionExpired,
-      "session \(id) expired and its last command may have been applied; open a new session"
-    )
+  package static var cancelledBeforeStart: ReplicatedLogError {
+    var error = ReplicatedLogError(.cancelled, "the task was cancelled; the request had no effect")
+    error.mayHaveTakenEffect = false
+    return error
+  }
+
+  package static func nodeFailed(_ cause: any Error) -> ReplicatedLogError {
+    var error = ReplicatedLogError(.stopped, "the node has failed: \(cause)")
+    error.nodeError = cause as? NodeError
+    return error
+  }
+
+  static let starting = ReplicatedLogError(
+    .notLeader,
+    "the node is still recovering its log or forming its cluster; a new cluster forms only when "
+      + "all initial members are running")
+
+  package static func compacted(_ index: LogIndex, firstIndex: LogIndex) -> ReplicatedLogError {
+    var error = ReplicatedLogError(
+      .compacted, "entry \(index) is no longer retained; read from index \(firstIndex) or later")
+    error.firstIndex = firstIndex
+    return error
+  }
+
+  static func outputNotCached(at index: LogIndex) -> ReplicatedLogError {
+    var error = ReplicatedLogError(
+      .unknownOutput,
+      "a command with this idempotency key was applied at index \(index), and its output is not "
+        + "cached; the command was not applied again", index: index)
+    error.isOutputEvicted = true
+    return error
   }
 
   static let notReplicating = ReplicatedLogError(
@@ -112,7 +150,8 @@ extension ReplicatedLogError {
   static func outputUnknown(at index: LogIndex) -> ReplicatedLogError {
     ReplicatedLogError(
       .unknownOutput,
-      "entry \(index) is committed, but the state machine's output is not available on this node")
+      "entry \(index) is committed, but the state machine's output is not available on this node",
+      index: index)
   }
 
   package init(_ rejection: RejectionReason) {

@@ -70,6 +70,11 @@ public struct Status: Hashable, Sendable {
   public var lossRecord: LossRecord?
   /// The progress of every other member. Empty unless this node is the leader.
   public var peers: [Peer]
+
+  /// The current term.
+  public var term: Term { hardState.term }
+  /// The members in the active configuration.
+  public var members: [Member] { configuration.configuration.members }
 }
 
 extension RaftCore {

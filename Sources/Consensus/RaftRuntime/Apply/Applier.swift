@@ -1,110 +1,78 @@
-import LogBuffers
 package import LogFormat
+import LogRecovery
 package import LogStorage
 import Raft
 package import RaftNode
 
-/// An `Applier` whose state machine type is erased. Call it only on the state machine's lane.
-package protocol AnyApplier: AnyObject, Sendable {
-  /// Restores the snapshot at startup, if it is newer than the state machine's own state.
-  ///
-  /// - Returns: The index of the last applied entry.
-  func open(_ snapshot: SnapshotFile?) throws -> LogIndex
-  /// Applies the entries that have not been applied yet, and returns the new applied index.
-  func apply(_ batches: [StoredBatch]) throws -> LogIndex
-  func restore(_ snapshot: SnapshotFile) throws
-  /// Registers proposers whose entries are committed. Each proposer receives the state machine's
-  /// output when its entry is applied, or fails with `unknownOutput` if the entry was already
-  /// applied.
-  ///
-  /// - Parameter proposers: Each must be a `ProposalWaiter<Machine.Output>`. This is not checked.
-  @unsafe func register(_ proposers: [AnyProposalWaiter], since time: Duration)
-  /// Completes the readers once the entry at `index` has been applied.
-  ///
-  /// - Parameter readers: Each must be a `ReadWaiter<Machine>`. This is not checked.
-  @unsafe func read(_ readers: [AnyReadWaiter], at index: LogIndex, since time: Duration)
-  /// Captures the state and its applied index for a snapshot.
-  ///
-  /// - Parameter isRequested: True for an explicit request, which the state machine cannot decline.
-  /// - Returns: Nil if the state machine declines an automatic snapshot.
-  func capture(isRequested: Bool) throws -> (LogIndex, StateCapture)?
-  /// Fails each waiter whose entry comes after `index`, if its wait began at or before `time`.
-  func expireWaiters(after index: LogIndex, since time: Duration)
-  /// Fails all pending and future requests.
-  func shutdown()
-}
-
-/// Owns a state machine, applies committed entries and completes the requests that wait for them.
+/// Applies committed entries to a `ReplicaState` and completes the requests that wait for them.
 ///
 /// Invariants:
 /// - All mutable state is confined to the state machine's lane.
 /// - Each entry is applied once, in log order, and each waiter completes exactly once.
-/// - A state machine that throws during a mutation is discarded, because its state is unknown.
-package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Sendable {
-  /// Nil once the state machine has failed.
-  private var machine: Machine?
+/// - A state that throws during a mutation is discarded, because its contents are unknown.
+package final class Applier: @unchecked Sendable {
+  /// The uncompressed size after which a batch is finished, even if more entries have been read.
+  private static let batchBytesMax = 1 << 20
+
+  /// Nil after a failure or a shutdown.
+  private var state: (any ReplicaState)?
   private var applied: LogIndex = 0
   private var proposers: [LogIndex: AnyProposalWaiter] = [:]
   /// The highest index for which a proposer has been registered. Entries after this index have no
   /// proposer, so they are applied without a lookup in `proposers`.
   private var lastAwaitedIndex: LogIndex = 0
   private var readers: [AnyReadWaiter] = []
-  private var isShutDown = false
 
-  package init(_ machine: sending Machine) { self.machine = machine }
+  package init(_ state: any ReplicaState) { self.state = state }
 
-  package func open(_ snapshot: SnapshotFile?) throws -> LogIndex {
-    applied = machine?.appliedIndex ?? 0
-    if let snapshot, snapshot.info.position.index > applied { try restore(snapshot) }
+  /// Loads the state at startup, and restores the snapshot if it is newer.
+  ///
+  /// - Returns: The index of the last applied entry.
+  package func open(_ snapshot: SnapshotFile?, group: UID, incarnation: UID) throws -> LogIndex {
+    applied = try mutate { state in
+      try state.open(group: group, incarnation: incarnation) {
+        guard let snapshot, snapshot.info.position.index > 0 else { return nil }
+        return (snapshot.info.position.index, try state.kind.open(snapshot).reader)
+      }
+    }
+    if let snapshot { try restore(snapshot) }
     return applied
   }
 
-  package func apply(_ batches: [StoredBatch]) throws -> LogIndex {
-    try mutate { machine in
-      let previouslyApplied = applied
-      for stored in batches {
-        var reader = try stored.batch.reader(in: stored.indices)
-        while let entry = try reader.next() {
-          let index = entry.index
-          guard index > applied else { continue }
-          precondition(index == applied + 1, "entries must be applied without gaps")
-          try apply(entry, to: &machine)
-          applied = index
-        }
+  /// Applies the entries that have not been applied yet.
+  package func apply(_ batches: [StoredBatch]) throws -> AppliedState {
+    let end = batches.last?.indices.upperBound ?? 0
+    let summary = try mutate { state in
+      var bytes = 0
+      for stored in batches where stored.indices.upperBound > applied {
+        try apply(stored, to: state)
+        bytes += stored.batch.header.rawBytes
+        guard bytes >= Self.batchBytesMax || applied == end else { continue }
+        try state.finishBatch(at: applied)
+        bytes = 0
       }
-      if applied > previouslyApplied { try machine.didApplyBatch(at: applied) }
+      // A persistent state machine can be ahead of a log that is still catching up.
+      return state.summary(at: min(applied, end))
     }
     completeReadyReaders()
-    // A state machine that persists its state can be ahead of a log that is still catching up.
-    return min(applied, batches.last?.indices.upperBound ?? 0)
+    return summary
   }
 
-  private func apply(_ entry: consuming Entry, to machine: inout Machine) throws {
-    guard entry.kind == .data else { return }
-    if entry.index <= lastAwaitedIndex, try applyAwaited(entry, to: &machine) { return }
-    _ = try machine.apply(entry.committed(isAwaited: false))
-  }
-
-  /// Applies an entry that a local proposer waits for, and passes the output to the proposer.
-  ///
-  /// This method looks up the type metadata of the output, which can take longer than applying the
-  /// command. It is never inlined, so that the common case, an entry without a proposer, does not
-  /// pay for the lookup.
-  ///
-  /// - Returns: False, without applying the entry, if it has no proposer.
-  @inline(never)
-  private func applyAwaited(_ entry: Entry, to machine: inout Machine) throws -> Bool {
-    guard let proposer = proposers.removeValue(forKey: entry.index) else { return false }
-    let output: Machine.Output
-    do {
-      output = try machine.apply(entry.committed(isAwaited: true))
-    } catch {
-      // Keep the proposer registered, so that `shutdown` fails it.
-      proposers[entry.index] = proposer
-      throw error
+  private func apply(_ stored: StoredBatch, to state: any ReplicaState) throws {
+    precondition(stored.indices.lowerBound <= applied + 1, "entries must be applied without gaps")
+    var reader = try stored.batch.reader(in: applied + 1...stored.indices.upperBound)
+    let lastAwaitedIndex = lastAwaitedIndex
+    while let entry = try reader.next() {
+      let index = entry.index
+      let proposer = index <= lastAwaitedIndex ? proposers.removeValue(forKey: index) : nil
+      do {
+        try state.apply(entry, for: proposer)
+      } catch {
+        proposer?.fail(.outputUnknown(at: index))
+        throw StateError(description: "cannot apply entry \(index): \(error)")
+      }
     }
-    unsafe unsafeDowncast(proposer, to: ProposalWaiter<Machine.Output>.self).succeed(output)
-    return true
+    applied = stored.indices.upperBound
   }
 
   package func restore(_ snapshot: SnapshotFile) throws {
@@ -113,38 +81,55 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     // requested the snapshot because an entry was unreadable, but has since been able to apply that
     // entry.
     guard index > applied else { return }
-    try mutate { machine in
-      var state = StateReader(snapshot.stateReader)
-      try machine.restore(&state)
-      try machine.didApplyBatch(at: index)
+    applied = try mutate { state in
+      let (reader, isLegacy) = try state.kind.open(snapshot)
+      return try state.restore(from: reader, at: index, isLegacy: isLegacy)
     }
-    applied = index
     // Fail the proposers whose entries the snapshot covers. This node did not apply those entries,
     // so it has no outputs for them.
     failProposers { $0.index <= applied }
     completeReadyReaders()
   }
 
-  package func capture(isRequested: Bool) throws -> (LogIndex, StateCapture)? {
-    guard let machine else { throw StateMachineUnavailable() }
-    guard isRequested || machine.allowsAutomaticSnapshots else { return nil }
-    return (applied, try machine.capture())
+  /// Captures the state for a snapshot.
+  ///
+  /// - Parameter isRequested: True for an explicit request, which the state machine cannot decline.
+  /// - Returns: Nil if the state machine declines an automatic snapshot.
+  package func capture(isRequested: Bool) throws -> (AppliedState, StateCapture)? {
+    guard let state else { throw StateMachineUnavailable() }
+    guard let capture = try state.capture(isRequested: isRequested) else { return nil }
+    let write: StateCapture = { [kind = state.kind] writer in
+      try kind.writePrefix(to: &writer)
+      try capture(&writer)
+    }
+    return (state.summary(at: applied), write)
   }
 
-  /// Mutates the state machine, and discards it if `body` throws.
-  private func mutate(_ body: (inout Machine) throws -> Void) throws {
-    guard var current = machine.take() else { throw StateMachineUnavailable() }
-    try body(&current)
-    machine = current
+  /// Mutates the state, and discards it if `body` throws.
+  private func mutate<Value>(_ body: (any ReplicaState) throws -> Value) throws -> Value {
+    guard let state else { throw StateMachineUnavailable() }
+    do {
+      return try body(state)
+    } catch {
+      state.abandonBatch()
+      self.state = nil
+      throw error
+    }
   }
 
   // MARK: Waiters
 
+  /// Registers proposers whose entries are committed. Each proposer receives the state machine's
+  /// output when its entry is applied, or fails with `unknownOutput` if the entry was already
+  /// applied.
+  ///
+  /// Each waiter must be a `ProposalWaiter` for the state's output type. This is not checked.
   @unsafe package func register(_ waiters: [AnyProposalWaiter], since time: Duration) {
+    // The commit notification may arrive after the entry was applied or the node stopped.
+    let lastUnavailable = state == nil ? .max : applied
     for proposer in waiters {
       let index = proposer.index
-      // The commit notification may arrive after the entry was applied or the node stopped.
-      guard index > applied, !isShutDown else {
+      guard index > lastUnavailable else {
         proposer.fail(.outputUnknown(at: index))
         continue
       }
@@ -154,29 +139,37 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     }
   }
 
+  /// Completes the readers once the entry at `index` has been applied.
+  ///
+  /// Each waiter must be a `SummaryWaiter`, or a `ReadWaiter` for the type of the state machine.
+  /// This is not checked.
   @unsafe package func read(
     _ waiters: [AnyReadWaiter], at index: LogIndex, since time: Duration
   ) {
-    guard !isShutDown, let machine else {
+    guard let state else {
       for reader in waiters { reader.fail(.stopped) }
       return
     }
-    guard index > applied else { return completeReaders(waiters, machine) }
+    guard index > applied else { return completeReaders(waiters, state) }
     for reader in waiters { (reader.index, reader.waitingSince) = (index, time) }
     readers += waiters
   }
 
-  private func completeReaders(_ ready: [AnyReadWaiter], _ machine: Machine) {
+  private func completeReaders(_ ready: [AnyReadWaiter], _ state: any ReplicaState) {
     for reader in ready {
-      unsafe unsafeDowncast(reader, to: ReadWaiter<Machine>.self).succeed(machine)
+      if let reader = reader as? SummaryWaiter {
+        reader.reply.succeed(state.summary(at: applied))
+      } else {
+        state.complete(reader)
+      }
     }
   }
 
   private func completeReadyReaders() {
-    guard !readers.isEmpty, let machine else { return }
+    guard !readers.isEmpty, let state else { return }
     let ready = readers.filter { $0.index <= applied }
     readers.removeAll { $0.index <= applied }
-    completeReaders(ready, machine)
+    completeReaders(ready, state)
   }
 
   private func failReaders(
@@ -187,6 +180,7 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     for reader in failed { reader.fail(error) }
   }
 
+  /// Fails each waiter whose entry comes after `index`, if its wait began at or before `time`.
   package func expireWaiters(after index: LogIndex, since time: Duration) {
     let shouldFail = { (waiter: EntryWaiter) in waiter.index > index && waiter.waitingSince <= time
     }
@@ -194,8 +188,9 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     failReaders(.notReplicating, where: shouldFail)
   }
 
+  /// Releases the state machine, and fails all pending and future requests.
   package func shutdown() {
-    isShutDown = true
+    state = nil
     failProposers { _ in true }
     failReaders(.stopped) { _ in true }
   }
@@ -205,12 +200,6 @@ package final class Applier<Machine: StateMachine>: AnyApplier, @unchecked Senda
     for index in proposers.filter({ shouldFail($0.value) }).keys.sorted() {
       proposers.removeValue(forKey: index)?.fail(.outputUnknown(at: index))
     }
-  }
-}
-
-extension Entry {
-  fileprivate consuming func committed(isAwaited: Bool) -> CommittedEntry {
-    CommittedEntry(index: index, term: term, payload: payload, isAwaited: isAwaited)
   }
 }
 

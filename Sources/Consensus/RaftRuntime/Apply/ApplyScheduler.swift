@@ -1,5 +1,6 @@
 import LogFormat
 import LogStorage
+import Raft
 import RaftNode
 
 /// Decides when to pass committed entries and received snapshots to the state machine's lane.
@@ -28,7 +29,7 @@ final class ApplyScheduler: @unchecked Sendable {
   /// How long a request waits for the repair of an entry that blocks the state machine.
   private static let repairWait = Duration.seconds(5)
 
-  /// The index of the last entry that may be applied.
+  /// The index of the last entry that is committed and in the local log, and so may be applied.
   private(set) var target: LogIndex
   /// The first index of the most recent batch that could not be read, or 0 if there was none.
   private(set) var unreadableIndex: LogIndex = 0
@@ -40,14 +41,14 @@ final class ApplyScheduler: @unchecked Sendable {
   private var nextBatchTime = Duration.zero
   private var isTimerScheduled = false
 
-  private let applier: any AnyApplier
+  private let applier: Applier
   private let host: any NodeHost
   private let io: NodeIO
   private let reporter: NodeReporter
   private let context: any NodeContext
 
   init(
-    _ applier: any AnyApplier, applied: LogIndex, host: any NodeHost, io: NodeIO,
+    _ applier: Applier, applied: LogIndex, host: any NodeHost, io: NodeIO,
     reporter: NodeReporter, context: any NodeContext
   ) {
     target = applied
@@ -102,11 +103,15 @@ final class ApplyScheduler: @unchecked Sendable {
     }
   }
 
-  private func batchCompleted(_ result: Result<LogIndex, any Error>) {
+  private func batchCompleted(_ result: Result<AppliedState, any Error>) {
     switch result {
-    case .success(let index):
+    case .success(let applied):
       state = .idle
-      context.step(.applied(index))
+      if let retention = applied.retention { context.stage.member?.retention.update(retention) }
+      context.step(
+        .applied(
+          applied.index, firstRetained: applied.firstRetained,
+          lastDataIndex: applied.retention?.lastIndex ?? 0))
     case .failure(let failure as ReadFailure): retry(after: failure.error)
     case .failure(let error): fail("\(error)")
     }
@@ -141,8 +146,9 @@ final class ApplyScheduler: @unchecked Sendable {
     } then: { [self] result in
       switch result {
       case .success:
-        advanceTarget(to: name.index)
         context.step(.snapshotRestored(uid))
+        // The log may still end before the snapshot, so the target cannot be the snapshot's index.
+        if let member = context.stage.member { advanceTarget(to: member.node.status.applied) }
       case .failure(let error): fail("\(name) cannot be restored: \(error)")
       }
     }

@@ -7,7 +7,14 @@ import RaftNode
 /// A subscriber requests one page at a time, and may do so before the node has started. All mutable
 /// state is confined to the event loop.
 final class CommitSubscriptions: @unchecked Sendable {
-  private typealias Request = (index: LogIndex, reply: Reply<CommittedPage>)
+  struct Request {
+    let index: LogIndex
+    /// The last index to include in the page.
+    let last: LogIndex
+    /// The time at which to stop waiting for the first entry, or `nil` to wait indefinitely.
+    let deadline: Duration?
+    let reply: Reply<CommittedPage>
+  }
 
   private static let pageBytesMax = 1 << 20
   private static let retryDelay = Duration.milliseconds(100)
@@ -25,26 +32,25 @@ final class CommitSubscriptions: @unchecked Sendable {
     self.io = io
   }
 
-  /// Completes `reply` with a page that starts at `index`, once that entry is committed.
-  func requestPage(from index: LogIndex, _ reply: Reply<CommittedPage>, context: some NodeContext) {
+  /// Completes a request with a page, once its first entry is committed.
+  func requestPage(_ request: Request, context: some NodeContext) {
+    let (index, reply) = (request.index, request.reply)
     guard !context.stage.isStopped else { return reply.fail(.stopped) }
-    guard let member = context.stage.member else { return awaitingCommit.append((index, reply)) }
-    let (first, last) = (member.node.firstIndex, member.applyScheduler.target)
-    guard index >= first else {
-      return reply.fail(
-        ReplicatedLogError(.compacted, "entry \(index) was compacted; the log starts at \(first)"))
-    }
+    guard let member = context.stage.member else { return awaitingCommit.append(request) }
+    let (first, last) = (member.node.firstIndex, min(request.last, member.applyScheduler.target))
+    guard index >= first else { return reply.fail(.compacted(index, firstIndex: first)) }
     guard index <= last,
       let source = member.node.entries(from: index, through: last, bytesMax: Self.pageBytesMax)
-    else { return awaitingCommit.append((index, reply)) }
+    else { return awaitingCommit.append(request) }
     // A successful read replies from the lane, without returning to the event loop.
     host.execute(on: .reader) { [self] in
       do throws(LogError) {
-        reply.succeed(try CommittedPage(io.read(source, bytesMax: Self.pageBytesMax)))
+        let batches = try io.read(source, bytesMax: Self.pageBytesMax)
+        reply.succeed(try CommittedPage(batches, bytesMax: Self.pageBytesMax))
       } catch {
         let error = error
         let isScheduled = host.execute { [self] in
-          retry((index, reply), after: error, context: context)
+          retry(request, after: error, context: context)
         }
         if !isScheduled { reply.fail(.stopped) }
       }
@@ -57,8 +63,8 @@ final class CommitSubscriptions: @unchecked Sendable {
     let last = member.applyScheduler.target
     let requests = awaitingCommit.filter { $0.reply.isPending }
     awaitingCommit = requests.filter { $0.index > last }
-    for (index, reply) in requests where index <= last {
-      requestPage(from: index, reply, context: context)
+    for request in requests where request.index <= last {
+      requestPage(request, context: context)
     }
   }
 
@@ -75,14 +81,22 @@ final class CommitSubscriptions: @unchecked Sendable {
     awaitingRetry.append(request)
     guard awaitingRetry.count == 1 else { return }
     host.execute(at: host.now + Self.retryDelay) { [self] in
-      for (index, reply) in exchange(&awaitingRetry, with: []) where reply.isPending {
-        requestPage(from: index, reply, context: context)
+      for request in exchange(&awaitingRetry, with: []) where request.reply.isPending {
+        requestPage(request, context: context)
       }
     }
   }
 
+  /// Fails the waiting requests whose deadline has passed. Call this periodically.
+  func expireRequests(at now: Duration) {
+    for request in awaitingCommit + awaitingRetry where request.deadline.map({ $0 <= now }) ?? false
+    {
+      request.reply.fail(.notReplicating)
+    }
+  }
+
   func shutdown() {
-    for (_, reply) in exchange(&awaitingCommit, with: []) { reply.fail(.stopped) }
-    for (_, reply) in exchange(&awaitingRetry, with: []) { reply.fail(.stopped) }
+    for request in exchange(&awaitingCommit, with: []) { request.reply.fail(.stopped) }
+    for request in exchange(&awaitingRetry, with: []) { request.reply.fail(.stopped) }
   }
 }

@@ -3,19 +3,20 @@ import LogStorage
 
 /// The application's entries in a range of the committed log. Raft's internal entries are omitted.
 package struct CommittedPage: Sendable {
-  package private(set) var entries: [CommittedEntry] = []
+  package private(set) var entries: [Entry] = []
   /// The index at which the next page starts.
-  package let next: LogIndex
+  package private(set) var next: LogIndex = 0
 
-  init(_ batches: [StoredBatch]) throws(LogError) {
-    next = batches.last.map { $0.indices.upperBound + 1 } ?? 0
+  /// Decodes batches until their uncompressed size reaches `bytesMax`.
+  init(_ batches: [StoredBatch], bytesMax: Int) throws(LogError) {
+    var bytes = 0
     do throws(FormatError) {
-      for stored in batches {
+      for stored in batches where bytes < bytesMax {
+        bytes += stored.batch.header.rawBytes
+        next = stored.indices.upperBound + 1
         var reader = try stored.batch.reader(in: stored.indices)
         while let entry = try reader.next() {
-          guard entry.kind == .data else { continue }
-          entries.append(
-            CommittedEntry(index: entry.index, term: entry.term, payload: entry.payload))
+          if entry.kind == .data { entries.append(entry) }
         }
       }
     } catch {

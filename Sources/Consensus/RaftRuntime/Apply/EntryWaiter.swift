@@ -22,10 +22,32 @@ package class EntryWaiter: @unchecked Sendable {
 }
 
 /// A `ProposalWaiter` whose output type is erased.
-package class AnyProposalWaiter: EntryWaiter, @unchecked Sendable {}
+package class AnyProposalWaiter: EntryWaiter, @unchecked Sendable {
+  /// Completes the waiter, which must be a `ProposalWaiter<Output>`.
+  ///
+  /// This method is never inlined, so that entries without a proposer do not pay for the lookup of
+  /// that type's metadata.
+  @unsafe @inline(never) final func succeed<Output>(unchecked output: Output) {
+    unsafe unsafeDowncast(self, to: ProposalWaiter<Output>.self).succeed(output)
+  }
+}
 
 /// A `ReadWaiter` whose state machine type is erased.
-package class AnyReadWaiter: EntryWaiter, @unchecked Sendable {}
+package class AnyReadWaiter: EntryWaiter, @unchecked Sendable {
+  /// Completes the waiter, which must be a `ReadWaiter<Machine>`.
+  @unsafe final func succeed<Machine>(unchecked machine: Machine) {
+    unsafe unsafeDowncast(self, to: ReadWaiter<Machine>.self).succeed(machine)
+  }
+}
+
+/// Waits for the applied index and the retained range of any kind of state.
+final class SummaryWaiter: AnyReadWaiter, @unchecked Sendable {
+  let reply: Reply<AppliedState>
+
+  init(_ reply: Reply<AppliedState>) { self.reply = reply }
+
+  override func fail(_ error: ReplicatedLogError) { reply.fail(error) }
+}
 
 /// Waits for the state machine's output for a proposed entry.
 package final class ProposalWaiter<Output>: AnyProposalWaiter, @unchecked Sendable {

@@ -22,12 +22,12 @@ final class SnapshotCoordinator: @unchecked Sendable {
   private var capture: StateCapture?
   private var lastFailure = "there is nothing to take a snapshot of"
 
-  private let applier: any AnyApplier
+  private let applier: Applier
   private let io: NodeIO
   private let reporter: NodeReporter
   private let context: any NodeContext
 
-  init(_ applier: any AnyApplier, io: NodeIO, reporter: NodeReporter, context: any NodeContext) {
+  init(_ applier: Applier, io: NodeIO, reporter: NodeReporter, context: any NodeContext) {
     self.applier = applier
     self.io = io
     self.reporter = reporter
@@ -58,12 +58,12 @@ final class SnapshotCoordinator: @unchecked Sendable {
     }
   }
 
-  private func captureCompleted(_ result: Result<(LogIndex, StateCapture)?, any Error>) {
+  private func captureCompleted(_ result: Result<(AppliedState, StateCapture)?, any Error>) {
     switch result {
-    case .success(let (index, state)?):
-      current?.index = index
+    case .success(let (applied, state)?):
+      current?.index = applied.index
       capture = state
-      context.step(.snapshotCaptured(index))
+      context.step(.snapshotCaptured(applied.index, firstRetained: applied.firstRetained))
       // If the node needs the captured state, the step above has already called `save`. Otherwise,
       // for example if an existing snapshot is at least as recent, discard the state.
       capture = nil

@@ -16,13 +16,13 @@ final class StateMachineDispatcher: Sendable {
   /// The same object as `loop.proposals`. Storing it here saves a retain for every proposal.
   private let proposals: ProposalPipeline
   private let host: any NodeHost
-  private let applier: any AnyApplier
+  private let applier: Applier
   /// Proposers whose entries are committed, and that have not been passed to the applier yet.
   private let proposers = Mailbox<AnyProposalWaiter>()
   /// Readers that need a read index.
   private let readers = Mailbox<AnyReadWaiter>()
 
-  init(_ loop: NodeLoop, host: any NodeHost, applier: any AnyApplier) {
+  init(_ loop: NodeLoop, host: any NodeHost, applier: Applier) {
     self.loop = loop
     proposals = loop.proposals
     self.host = host
@@ -30,8 +30,8 @@ final class StateMachineDispatcher: Sendable {
   }
 
   /// Proposes a command and completes `proposer` with the state machine's output.
-  func perform(_ command: Bytes, fence: Term?, for proposer: AnyProposalWaiter) {
-    let item = ProposalQueue.Item(payloads: [command], options: ProposalOptions(fence: fence)) {
+  func perform(_ command: Bytes, options: ProposalOptions, for proposer: AnyProposalWaiter) {
+    let item = ProposalQueue.Item(payloads: [command], options: options) {
       [self] outcome in
       switch outcome.result {
       case .success(let position): register(proposer, at: position.index)
@@ -65,18 +65,34 @@ final class StateMachineDispatcher: Sendable {
   private func read(batch: [AnyReadWaiter]) {
     proposals.requestReadIndex(context: loop) { [self] result in
       switch result {
-      case .success(let index):
-        loop.stage.member?.applyScheduler.expedite(through: index)
-        let isScheduled = host.execute(on: .stateMachine) { [self] in
-          unsafe applier.read(batch, at: index, since: host.now)
-        }
-        if !isScheduled { Self.fail(batch, .stopped) }
+      case .success(let index): complete(batch, at: index)
       case .failure(let error): Self.fail(batch, error)
       }
     }
   }
 
-  /// Completes `reader` with the current state, which may be stale.
+  /// Completes `reader` once this node has applied the entries that it knows to be committed. Fails
+  /// it with `notLeader` if the log is not open yet.
+  func readCommitted(_ reader: AnyReadWaiter) {
+    let isScheduled = host.execute { [self] in
+      guard let member = loop.stage.member else {
+        return reader.fail(loop.stage.isStopped ? .stopped : .starting)
+      }
+      complete([reader], at: member.applyScheduler.target)
+      member.applyScheduler.applyPendingEntries(of: member)
+    }
+    if !isScheduled { reader.fail(.stopped) }
+  }
+
+  private func complete(_ readers: [AnyReadWaiter], at index: LogIndex) {
+    loop.stage.member?.applyScheduler.expedite(through: index)
+    let isScheduled = host.execute(on: .stateMachine) { [self] in
+      unsafe applier.read(readers, at: index, since: host.now)
+    }
+    if !isScheduled { Self.fail(readers, .stopped) }
+  }
+
+  /// Completes `reader` with the current state, even if the log has not been replayed yet.
   func readLocally(_ reader: AnyReadWaiter) {
     let isScheduled = host.execute(on: .stateMachine) { [applier] in
       unsafe applier.read([reader], at: 0, since: .zero)

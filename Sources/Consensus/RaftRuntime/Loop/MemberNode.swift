@@ -9,6 +9,7 @@ final class MemberNode: @unchecked Sendable {
   let applyScheduler: ApplyScheduler
   let snapshots: SnapshotCoordinator
   let membership: MembershipCoordinator
+  let retention: RetentionEnforcer
   var scrubs = ScrubRequests()
   var damage = DamageTracker()
   /// The timer for `Node.deadline`.
@@ -20,12 +21,13 @@ final class MemberNode: @unchecked Sendable {
 
   init(
     _ node: consuming Node, applyScheduler: ApplyScheduler, snapshots: SnapshotCoordinator,
-    membership: MembershipCoordinator
+    membership: MembershipCoordinator, retention: RetentionEnforcer
   ) {
     self.node = node
     self.applyScheduler = applyScheduler
     self.snapshots = snapshots
     self.membership = membership
+    self.retention = retention
   }
 
   /// The node's storage status, completed with the state that only the runtime has.

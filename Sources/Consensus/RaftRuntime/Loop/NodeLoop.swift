@@ -19,10 +19,13 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
 
   private let options: ReplicatedLogOptions
   private let host: any NodeHost
-  private let applier: any AnyApplier
+  private let applier: Applier
   private let io: NodeIO
   private let peers: PeerManager
   private let reporter: NodeReporter
+  private let leadership: LeadershipPublisher
+  /// The index that a new leader must apply before it is published as ready.
+  private var leaderReadyIndex: LogIndex?
 
   /// True once a graceful shutdown has been requested.
   private var isStopping = false
@@ -35,11 +38,13 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
 
   init(
     _ options: ReplicatedLogOptions, host: any NodeHost, directory: any StorageDirectory,
-    applier: any AnyApplier, onStop: @escaping @Sendable ((any Error)?) -> Void
+    applier: Applier, leadership: LeadershipPublisher,
+    onStop: @escaping @Sendable ((any Error)?) -> Void
   ) {
     self.options = options
     self.host = host
     self.applier = applier
+    self.leadership = leadership
     self.onStop = onStop
     reporter = NodeReporter(options)
     io = NodeIO(directory, host: host, reporter: reporter)
@@ -73,18 +78,20 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   ///
   /// This runs on the lane that opens the log, so it must not access mutable state.
   private func makeMember(_ node: consuming Node) -> MemberNode {
-    let applied = node.applied
+    let applied = node.status.applied
     return MemberNode(
       node,
       applyScheduler: ApplyScheduler(
         applier, applied: applied, host: host, io: io, reporter: reporter, context: self),
       snapshots: SnapshotCoordinator(applier, io: io, reporter: reporter, context: self),
-      membership: MembershipCoordinator(options, host: host, proposals: proposals, context: self))
+      membership: MembershipCoordinator(options, host: host, proposals: proposals, context: self),
+      retention: RetentionEnforcer(host: host, proposals: proposals, context: self))
   }
 
   private func run(_ member: MemberNode) {
     stage = .member(member)
     reporter.started(member.node, at: options.localAddress)
+    leadership.publish(Leadership(term: member.node.term))
     peers.becameMember(member)
     runPeriodicTasks()
     step(.deadline)
@@ -96,6 +103,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     let now = host.now
     reporter.reportMissingEntries(of: member.node, at: now)
     member.applyScheduler.expireWaiters(waitingSince: now - options.node.raft.electionTimeoutMax)
+    subscriptions.expireRequests(at: now)
     host.execute(at: now + .seconds(1)) { [self] in runPeriodicTasks() }
   }
 
@@ -131,6 +139,10 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     if member.scrubs.hasWaiters, !member.node.isScrubbingOrRepairing {
       member.scrubs.finish(
         segmentCount: member.node.storage.segments.count, unrepaired: member.damage.unrepaired)
+    }
+    if let index = leaderReadyIndex, member.node.applied >= index {
+      leaderReadyIndex = nil
+      leadership.publish(Leadership(term: member.node.term, leader: options.id, isLeader: true))
     }
     subscriptions.resumeSubscribers(of: member, context: self)
     proposals.proposeReadyBatches(context: self)
@@ -170,6 +182,8 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     case .readFailed(let id, let reason): proposals.rejectRead(id, reason)
     case .protocolViolation(_, let violation): peers.rejectCurrentPacket(violation)
     case .roleChanged(let role, let term, let leader):
+      leaderReadyIndex = role == .leader ? member.node.lastPosition.index : nil
+      leadership.publish(Leadership(term: term, leader: leader))
       peers.leaderChanged(to: leader)
       reporter.roleChanged(to: role, term: term, leader: leader)
     case .halt(let reason): halted(reason)

@@ -26,7 +26,7 @@ final class NodeStartup: @unchecked Sendable {
   private let options: ReplicatedLogOptions
   private let host: any NodeHost
   private let io: NodeIO
-  private let applier: any AnyApplier
+  private let applier: Applier
   private let peers: PeerManager
   private let reporter: NodeReporter
   /// Wraps the opened `Node` in a `MemberNode`. A `Node` is noncopyable, so it needs this wrapper
@@ -36,7 +36,7 @@ final class NodeStartup: @unchecked Sendable {
   private let completion: (Result<MemberNode, any Error>) -> Void
 
   init(
-    _ options: ReplicatedLogOptions, host: any NodeHost, io: NodeIO, applier: any AnyApplier,
+    _ options: ReplicatedLogOptions, host: any NodeHost, io: NodeIO, applier: Applier,
     peers: PeerManager, reporter: NodeReporter,
     makeMember: @escaping @Sendable (consuming Node) -> MemberNode,
     completion: @escaping (Result<MemberNode, any Error>) -> Void
@@ -203,7 +203,7 @@ final class NodeStartup: @unchecked Sendable {
         options.id, directory, group: group, options: options.node, seed: seed,
         reporter: reporter.storage)
       let findings = opened.findings
-      let applied = try openStateMachine(from: opened.snapshot)
+      let applied = try openStateMachine(of: opened, group: group)
       return (makeMember(opened.start(applied: applied, seed: ~seed, at: now)), findings)
     } then: { [self] (member: MemberNode, findings: [Finding]) in
       for finding in findings {
@@ -214,12 +214,13 @@ final class NodeStartup: @unchecked Sendable {
   }
 
   /// Returns the index of the last entry that the state machine has applied.
-  private func openStateMachine(from snapshot: SnapshotFile?) throws -> LogIndex {
+  private func openStateMachine(of node: borrowing OpenedNode, group: UID) throws -> LogIndex {
     do {
-      return try applier.open(snapshot)
+      return try applier.open(node.snapshot, group: group, incarnation: node.incarnation)
     } catch {
-      throw NodeError(
-        code: .stateMachine, message: "the state machine cannot restore its snapshot: \(error)")
+      throw error as? NodeError
+        ?? NodeError(
+          code: .stateMachine, message: "the state machine cannot load its state: \(error)")
     }
   }
 

@@ -49,7 +49,7 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
   }
 
   /// Waits for the result, or returns nil if the task is cancelled. Other waiters are not affected.
-  func resultUnlessCancelled() async -> Outcome? {
+  package func resultUnlessCancelled() async -> Outcome? {
     let id = state.withLock { state in
       state.lastWaiterID += 1
       return state.lastWaiterID

@@ -1,0 +1,41 @@
+import LogBuffers
+import LogStorage
+import RaftNode
+
+/// The type of a `ReplicaState`, which determines the format of the state in its snapshots.
+///
+/// The state starts with an eight-byte magic number and the kind (u8).
+package enum ReplicaKind: UInt8, Sendable {
+  case log = 1
+  case inMemory = 2
+  case persistent = 3
+
+  private static let magic = Bytes([0xFF, 0xFF, 0xFF, 0xFF] + Array("RLST".utf8))
+
+  private var typeName: String {
+    switch self {
+    case .log: "ReplicatedLog"
+    case .inMemory: "StateMachine"
+    case .persistent: "PersistentStateMachine"
+    }
+  }
+
+  func writePrefix(to writer: inout StateWriter) throws {
+    try writer.write(Bytes(Self.magic.array + [rawValue]))
+  }
+
+  /// Returns a reader that is positioned after the prefix. A legacy snapshot has no prefix.
+  ///
+  /// - Throws: `StateError` if the snapshot contains another kind of state.
+  func open(_ snapshot: SnapshotFile) throws -> (reader: StateReader, isLegacy: Bool) {
+    var reader = StateReader(snapshot.stateReader)
+    let isLegacy = try reader.read(min(8, reader.remaining)) != Self.magic
+    let kind = isLegacy ? .inMemory : ReplicaKind(rawValue: try reader.read(1)[0])
+    guard kind == self else {
+      throw StateError(
+        description: "the snapshot was written by a \(kind?.typeName ?? "newer version"), but this "
+          + "node runs a \(typeName); check the data directory and the cluster's addresses")
+    }
+    return (isLegacy ? StateReader(snapshot.stateReader) : reader, isLegacy)
+  }
+}

@@ -1,0 +1,55 @@
+package import LogFormat
+package import LogStorage
+
+/// The state that a node derives from committed entries: an application's state machine, or the
+/// bookkeeping of a plain replicated log. `Applier` calls it on the state machine's lane.
+///
+/// An implementation casts waiters to its own types without checking. The casts are safe because
+/// one generic class creates both the state and its waiters.
+package protocol ReplicaState: AnyObject, Sendable {
+  var kind: ReplicaKind { get }
+
+  /// Loads any state that survived the last run, and returns the index of its last entry.
+  ///
+  /// `snapshot` opens the node's newest snapshot, if there is one.
+  func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?) throws
+    -> LogIndex
+
+  /// Applies an entry of any kind. Unless this method throws, the state must complete `proposer` by
+  /// the end of the batch.
+  func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws
+  func finishBatch(at index: LogIndex) throws
+  /// Fails the proposers of the current batch after an error. The state is not used again.
+  func abandonBatch()
+
+  /// Passes the state machine to a reader.
+  func complete(_ reader: AnyReadWaiter)
+
+  /// Describes the state after the entry at `index`, which is the last applied entry.
+  func summary(at index: LogIndex) -> AppliedState
+
+  /// Returns `nil` to decline an automatic snapshot.
+  func capture(isRequested: Bool) throws -> StateCapture?
+
+  /// Restores a snapshot that ends at `index`, and returns the index of the state's last entry.
+  ///
+  /// `isLegacy` is true for a snapshot from before format 1.2, which has only application data.
+  func restore(from reader: StateReader, at index: LogIndex, isLegacy: Bool) throws -> LogIndex
+}
+
+extension ReplicaState {
+  package func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?)
+    -> LogIndex
+  { 0 }
+  package func finishBatch(at index: LogIndex) {}
+  package func abandonBatch() {}
+}
+
+/// The applied index of a `ReplicaState`, and the entries that the state retains.
+package struct AppliedState: Sendable {
+  package var index: LogIndex
+  /// The first index that the log must keep, or `nil` if it need not keep any applied entry.
+  package var firstRetained: LogIndex?
+  /// Set only for a plain replicated log.
+  package var retention: RetentionState?
+}

@@ -1,0 +1,40 @@
+import LogBuffers
+package import LogFormat
+package import LogStorage
+
+/// Maintains the `RetentionState` of a plain replicated log, which is all that its snapshots
+/// contain. Its proposers and readers receive `Void`.
+package final class LogReplica: ReplicaState, @unchecked Sendable {
+  private var state = RetentionState()
+
+  package init() {}
+
+  package var kind: ReplicaKind { .log }
+
+  package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
+    switch entry.kind {
+    case .data: state.lastIndex = entry.index
+    case .retention: state.apply(try RetentionCommand(decoding: entry.payload), at: entry.index)
+    default: break
+    }
+    unsafe proposer?.succeed(unchecked: ())
+  }
+
+  package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: ()) }
+
+  package func summary(at index: LogIndex) -> AppliedState {
+    AppliedState(index: index, firstRetained: state.startIndex, retention: state)
+  }
+
+  package func capture(isRequested: Bool) -> StateCapture? {
+    { [state] in try $0.write(state.encoded) }
+  }
+
+  package func restore(from reader: StateReader, at index: LogIndex, isLegacy: Bool) throws
+    -> LogIndex
+  {
+    var reader = reader
+    state = try RetentionState(decoding: reader.readAll())
+    return index
+  }
+}

@@ -1,0 +1,41 @@
+package import LogBuffers
+package import LogFormat
+
+/// The payload of an entry of kind `retention`: the number of the case (u8, from 1), followed by
+/// its two values (u64 each). Times are in milliseconds.
+package enum RetentionCommand: Hashable, Sendable {
+  /// Moves the start of the retained range forward.
+  ///
+  /// `policyIndex` is the index of the policy that calls for the trim, or 0 for an explicit trim.
+  /// The trim is ignored if that policy has been replaced in the meantime.
+  case trim(before: LogIndex, policyIndex: LogIndex)
+  /// Replaces the policy. A value of 0 means no limit.
+  case policy(bytes: UInt64, age: UInt64)
+  /// Records that the entries through an index existed at a time on the leader's wall clock.
+  case timestamp(through: LogIndex, time: UInt64)
+
+  package init(decoding bytes: Bytes) throws(FormatError) {
+    var reader = ByteReader(bytes.span)
+    switch (try reader.u8(), try reader.u64(), try reader.u64()) {
+    case (1, let index, let policy): self = .trim(before: index, policyIndex: policy)
+    case (2, let bytes, let age): self = .policy(bytes: bytes, age: age)
+    case (3, let index, let time): self = .timestamp(through: index, time: time)
+    case (let type, _, _):
+      throw FormatError(.unsupported, "unknown retention command \(type); upgrade this node")
+    }
+  }
+
+  package var encoded: Bytes {
+    let (type, first, second): (UInt8, UInt64, UInt64) =
+      switch self {
+      case .trim(let index, let policy): (1, index, policy)
+      case .policy(let bytes, let age): (2, bytes, age)
+      case .timestamp(let index, let time): (3, index, time)
+      }
+    var writer = ByteWriter(capacity: 17)
+    writer.u8(type)
+    writer.u64(first)
+    writer.u64(second)
+    return writer.finish()
+  }
+}

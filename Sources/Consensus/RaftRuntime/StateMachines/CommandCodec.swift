@@ -1,0 +1,39 @@
+public import LogBuffers
+public import LogStorage
+
+/// Serializes the commands and outputs of a state machine.
+///
+/// A node halts at a command that it cannot decode, so upgrade all nodes before proposing a new
+/// kind of command.
+public struct CommandCodec<Command, Output>: Sendable {
+  package let command: LogCodec<Command>
+  let output: LogCodec<Output>?
+
+  /// Combines two codecs.
+  ///
+  /// - Parameters:
+  ///   - command: Serializes commands for the log.
+  ///   - output: Serializes the outputs of commands that have an idempotency key. If it is `nil` or
+  ///     throws, a repeated command is still not applied again, but fails with `unknownOutput`.
+  public init(command: LogCodec<Command>, output: LogCodec<Output>?) {
+    self.command = command
+    self.output = output
+  }
+}
+
+extension CommandCodec where Command: Codable & Sendable, Output: Codable & Sendable {
+  /// Stores commands and outputs as JSON.
+  public static var json: Self { Self(command: .json(Command.self), output: .json(Output.self)) }
+}
+
+extension CommandCodec where Command: Codable & Sendable, Output == Void {
+  /// Stores commands as JSON, for a state machine without outputs.
+  public static var json: Self {
+    Self(command: .json(Command.self), output: LogCodec(encode: { _ in Bytes() }, decode: { _ in }))
+  }
+}
+
+extension CommandCodec<Bytes, Bytes> {
+  /// Stores commands and outputs unchanged.
+  public static var bytes: Self { Self(command: .bytes, output: .bytes) }
+}

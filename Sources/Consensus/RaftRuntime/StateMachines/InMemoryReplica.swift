@@ -1,0 +1,67 @@
+import LogBuffers
+package import LogFormat
+package import LogStorage
+
+/// Runs a `StateMachine`.
+///
+/// A snapshot contains the records of the idempotency table, an empty record and then the state
+/// machine's data.
+package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unchecked Sendable {
+  private var machine: Machine
+  private var keys = IdempotencyTable()
+  private let codec: CommandCodec<Machine.Command, Machine.Output>
+
+  package init(_ machine: sending Machine, codec: CommandCodec<Machine.Command, Machine.Output>) {
+    self.machine = machine
+    self.codec = codec
+  }
+
+  package var kind: ReplicaKind { .inMemory }
+
+  package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
+    guard entry.kind == .data else { return }
+    let envelope = CommandEnvelope(decoding: entry.payload)
+    let hasKey = !envelope.key.isEmpty
+    if hasKey, case (false, let original) = keys.insert(envelope.key, at: entry.index) {
+      if let proposer { original.reply(to: proposer, codec: codec.output) }
+      return
+    }
+    var context = CommandContext(index: entry.index, term: entry.term)
+    context.needsOutput = hasKey || proposer != nil
+    let output = try machine.apply(codec.command.decode(envelope.command), context: context)
+    if hasKey { keys.update(keys.changes(caching: [try? codec.output?.encode(output)])) }
+    unsafe proposer?.succeed(unchecked: output)
+  }
+
+  package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
+
+  package func summary(at index: LogIndex) -> AppliedState {
+    AppliedState(index: index, firstRetained: machine.firstRetainedIndex)
+  }
+
+  package func capture(isRequested: Bool) throws -> StateCapture? {
+    guard isRequested || (machine as? any SnapshotDeclining)?.allowsAutomaticSnapshots ?? true
+    else {
+      return nil
+    }
+    let (records, state) = (keys.allRecords, try machine.snapshot())
+    return { writer in
+      for record in records { try writer.write(record: record.encoded) }
+      try writer.write(record: Bytes())
+      try state(&writer)
+    }
+  }
+
+  package func restore(from reader: StateReader, at index: LogIndex, isLegacy: Bool) throws
+    -> LogIndex
+  {
+    var reader = reader
+    var records: [IdempotencyTable.Record] = []
+    while !isLegacy, let record = try reader.readRecord(), !record.isEmpty {
+      records.append(try IdempotencyTable.Record(decoding: record))
+    }
+    keys = try IdempotencyTable(records, insertedCount: records.last.map { $0.sequence + 1 } ?? 0)
+    try machine.restore(from: &reader)
+    return index
+  }
+}

@@ -1,0 +1,218 @@
+import LogBuffers
+package import LogFormat
+package import LogStorage
+import RaftNode
+import Synchronization
+
+/// Runs a `PersistentStateMachine`.
+///
+/// A snapshot contains the group ID in the database's checkpoint, and then the database.
+///
+/// Invariants:
+/// - Between batches, `keys` equals the idempotency table in the database.
+/// - A proposer completes only after the transaction that contains its command has committed.
+package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaState,
+  @unchecked Sendable
+{
+  private typealias Batch = CommandBatch<Machine.Command, Machine.Output>
+
+  /// The commands of the current batch.
+  private struct Pending {
+    var commands: [Batch.Element] = []
+    /// The offsets of the commands that have an idempotency key.
+    var keyed: [Int] = []
+    var proposers: [(waiter: AnyProposalWaiter, offset: Int)] = []
+    var duplicates: [(waiter: AnyProposalWaiter, original: IdempotencyTable.Record)] = []
+  }
+
+  /// The state that `CommandBatch.checkpoint` accesses, possibly on another thread.
+  private struct Transaction {
+    let index: LogIndex
+    let keys: IdempotencyTable
+    var changes: [IdempotencyTable.Record]?
+  }
+
+  private let machine: Machine
+  private let codec: CommandCodec<Machine.Command, Machine.Output>
+  private let executor: BlockingExecutor
+  private var group = UID(high: 0, low: 0)
+  private var keys = IdempotencyTable()
+  private var firstRetained: LogIndex?
+  private var pending = Pending()
+  private let transaction = Mutex<Transaction?>(nil)
+  /// The number of transactions whose checkpoints are still to be read back. This detects a state
+  /// machine that does not insert or does not replace them, before a restart applies commands twice.
+  private var unverifiedTransactions = 0
+
+  package init(
+    _ machine: Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
+    executor: BlockingExecutor
+  ) {
+    self.machine = machine
+    self.codec = codec
+    self.executor = executor
+  }
+
+  package var kind: ReplicaKind { .persistent }
+
+  package func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?)
+    throws -> LogIndex
+  {
+    self.group = group
+    guard let stored = try loadCheckpoint() else {
+      unverifiedTransactions = 2
+      return 0
+    }
+    guard stored.group != group else { return stored.index }
+    if let last = group.lastIndex(inheritedFrom: stored.group, by: incarnation) {
+      guard stored.index <= last else {
+        throw NodeError(
+          foreignDatabase:
+            "contains entries through \(stored.index), but the recovered cluster has "
+            + "only those through \(last)")
+      }
+    } else {
+      // The node may have crashed between restoring a snapshot and rebinding the database.
+      guard case (stored.index, var reader)? = try snapshot(),
+        try reader.readGroup() == stored.group
+      else {
+        throw NodeError(
+          foreignDatabase:
+            "belongs to cluster \(stored.group), but the log belongs to cluster \(group)")
+      }
+    }
+    // An empty batch rebinds the database to this cluster.
+    try finishBatch(at: stored.index)
+    return stored.index
+  }
+
+  private func loadCheckpoint() throws -> (group: UID, index: LogIndex)? {
+    let (checkpoint, firstRetained) = try executor.run { [machine] in
+      (try await machine.lastCheckpoint(), try await machine.firstRetainedIndex())
+    }
+    guard let stored = try checkpoint?.decode() else { return nil }
+    (keys, self.firstRetained) = (stored.keys, firstRetained)
+    return (stored.group, stored.index)
+  }
+
+  package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
+    guard entry.kind == .data else { return }
+    let envelope = CommandEnvelope(decoding: entry.payload)
+    let offset = pending.commands.count
+    if !envelope.key.isEmpty {
+      if case (false, let original) = keys.insert(envelope.key, at: entry.index) {
+        if let proposer { pending.duplicates.append((proposer, original)) }
+        return
+      }
+      pending.keyed.append(offset)
+    }
+    let command = try codec.command.decode(envelope.command)
+    pending.commands.append(Batch.Element(command: command, index: entry.index, term: entry.term))
+    if let proposer { pending.proposers.append((proposer, offset)) }
+  }
+
+  package func finishBatch(at index: LogIndex) throws {
+    let outputs = try commit(through: index)
+    if unverifiedTransactions > 0 {
+      unverifiedTransactions -= 1
+      guard try loadCheckpoint()?.index == index else { throw Self.checkpointNotSaved }
+    }
+    let finished = exchange(&pending, with: Pending())
+    for (waiter, offset) in finished.proposers { unsafe waiter.succeed(unchecked: outputs[offset]) }
+    for (waiter, original) in finished.duplicates {
+      // If the original command is in this batch, its output was not known until now.
+      let record = original.output == nil ? keys[original.sequence] ?? original : original
+      record.reply(to: waiter, codec: codec.output)
+    }
+  }
+
+  package func abandonBatch() {
+    let abandoned = exchange(&pending, with: Pending())
+    for waiter in abandoned.proposers.map(\.waiter) + abandoned.duplicates.map(\.waiter) {
+      waiter.fail(.outputUnknown(at: waiter.index))
+    }
+  }
+
+  private func commit(through index: LogIndex) throws -> [Machine.Output] {
+    transaction.withLock { $0 = Transaction(index: index, keys: keys) }
+    let batch = Batch(elements: pending.commands) { [self, keyed = pending.keyed] outputs in
+      try checkpoint(at: index, caching: keyed.map { try? codec.output?.encode(outputs[$0]) })
+    }
+    let outputs: [Machine.Output]
+    (outputs, firstRetained) = try executor.run { [machine] in
+      (try await machine.apply(batch), try await machine.firstRetainedIndex())
+    }
+    try batch.validate(outputs)
+    guard let changes = transaction.withLock({ $0.take()?.changes }) else {
+      throw Self.checkpointNotSaved
+    }
+    keys.update(changes)
+    return outputs
+  }
+
+  private func checkpoint(at index: LogIndex, caching outputs: [Bytes?]) throws -> Checkpoint {
+    try transaction.withLock { transaction in
+      guard transaction?.index == index, let keys = transaction?.keys else {
+        throw StateError(description: "a checkpoint can be created only while its batch is applied")
+      }
+      let changes = keys.changes(caching: outputs)
+      transaction?.changes = changes
+      return Checkpoint(group: group, index: index, keyCount: keys.insertedCount, records: changes)
+    }
+  }
+
+  private static var checkpointNotSaved: StateError {
+    StateError(
+      description: "apply did not save its checkpoint; insert or replace the rows of "
+        + "batch.checkpoint(outputs) in every transaction, even if the batch is empty")
+  }
+
+  package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
+
+  package func summary(at index: LogIndex) -> AppliedState {
+    AppliedState(index: index, firstRetained: firstRetained)
+  }
+
+  package func capture(isRequested: Bool) throws -> StateCapture? {
+    let database = try executor.run { [machine] in try await machine.snapshot() }
+    return { [group] writer in
+      var prefix = ByteWriter(capacity: 16)
+      prefix.uid(group)
+      try writer.write(prefix.finish())
+      try database(&writer)
+    }
+  }
+
+  package func restore(from reader: StateReader, at index: LogIndex, isLegacy: Bool) throws
+    -> LogIndex
+  {
+    // This thread does not access the reader while the task does.
+    nonisolated(unsafe) var reader = reader
+    let origin = try unsafe reader.readGroup()
+    try executor.run { [machine] in try await unsafe machine.restore(from: &reader) }
+    guard let stored = try loadCheckpoint(), stored.group == origin, stored.index >= index else {
+      throw StateError(
+        description: "the restored database does not have the checkpoint of entry \(index); "
+          + "snapshot() and restore(from:) must include the checkpoint rows")
+    }
+    if origin != group { try finishBatch(at: stored.index) }
+    return stored.index
+  }
+}
+
+extension StateReader {
+  fileprivate mutating func readGroup() throws -> UID {
+    let bytes = try read(16)
+    var reader = ByteReader(bytes.span)
+    return try reader.uid()
+  }
+}
+
+extension NodeError {
+  fileprivate init(foreignDatabase problem: String) {
+    self.init(
+      code: .foreignDatabase,
+      message: "the state machine's database \(problem); use this node's own database, or an empty "
+        + "one, which the node fills from its snapshot and log")
+  }
+}

@@ -1,0 +1,107 @@
+import LogBuffers
+public import LogFormat
+public import LogStorage
+
+/// The types that `StateMachine` and `PersistentStateMachine` have in common. Conform to one of
+/// those two protocols.
+public protocol StateMachineProtocol: SendableMetatype {
+  /// A request to change the state, which is stored in the log.
+  associatedtype Command: Sendable
+  /// The result of a command, which `ReplicatedStateMachine.perform` returns to its caller.
+  associatedtype Output: Sendable
+}
+
+/// State in memory that is replicated by applying the same commands, in order, on every node.
+///
+///     struct Counter: StateMachine, Codable {
+///       var value = 0
+///       mutating func apply(_ amount: Int, context: CommandContext) -> Int {
+///         value += amount
+///         return value
+///       }
+///     }
+///
+/// A state machine must be deterministic. The effect of a command may depend only on the command
+/// and the current state, and not on a clock, random numbers or the iteration order of a
+/// dictionary. Put timestamps and random values in the command instead.
+///
+/// After a restart, the node rebuilds the state from its snapshot and log. A `Codable` state
+/// machine gets JSON snapshots by default. For state on disk, see `PersistentStateMachine`.
+///
+/// The node calls the state machine serially on a dedicated thread, so it needs no locks.
+public protocol StateMachine<Command, Output>: StateMachineProtocol {
+  /// A request to change the state, which is stored in the log.
+  associatedtype Command
+  /// The result of a command.
+  associatedtype Output
+
+  /// Applies a committed command to the state.
+  ///
+  /// Report an invalid command in the output instead of throwing. Every node applies the same
+  /// command, so throwing would halt the entire cluster.
+  ///
+  /// - Parameters:
+  ///   - command: The next command in log order.
+  ///   - context: The position of the command in the log.
+  /// - Returns: The output for the caller that proposed the command.
+  /// - Throws: Any error, to halt this node. The log stays intact, and the node can be restarted
+  ///   once the cause is fixed.
+  mutating func apply(_ command: Command, context: CommandContext) throws -> Output
+
+  /// Captures the current state for a snapshot.
+  ///
+  /// No commands are applied during this call, so make only a cheap copy, such as a copy-on-write
+  /// value, and serialize it in the returned closure.
+  ///
+  /// - Returns: A closure that writes the captured state while later commands are applied. The node
+  ///   may discard it without calling it.
+  /// - Throws: Any error, to abandon this snapshot. The node keeps running.
+  func snapshot() throws -> StateCapture
+
+  /// Replaces the entire state with the contents of a snapshot.
+  ///
+  /// - Parameter reader: The bytes that `snapshot()` produced on this or another node.
+  /// - Throws: Any error, to halt this node.
+  mutating func restore(from reader: inout StateReader) throws
+
+  /// The index of the oldest command that the log must keep. The default, `nil`, keeps none.
+  ///
+  /// Every replica keeps the commands from this index onward, so the state can refer to them by
+  /// index instead of copying them. Read them with `ReplicatedStateMachine.command(at:)`. The value
+  /// must be derived from the replicated state. A command that has been released cannot be retained
+  /// again.
+  var firstRetainedIndex: LogIndex? { get }
+}
+
+extension StateMachine {
+  /// Always `nil`, so the log is compacted after each snapshot.
+  public var firstRetainedIndex: LogIndex? { nil }
+}
+
+extension StateMachine where Self: Codable {
+  /// Encodes the state as JSON. No commands are applied in the meantime.
+  public func snapshot() throws -> StateCapture { try encodeNow() }
+
+  /// Decodes the state from JSON.
+  public mutating func restore(from reader: inout StateReader) throws {
+    self = try LogCodec.json(Self.self).decode(reader.readAll())
+  }
+
+  fileprivate func encodeNow() throws -> StateCapture {
+    let json = try LogCodec.json(Self.self).encode(self)
+    return { try $0.write(json) }
+  }
+}
+
+extension StateMachine where Self: Codable & Sendable {
+  /// Copies the state, which must have value semantics, and encodes it as JSON in the background.
+  public func snapshot() throws -> StateCapture {
+    if Self.self is AnyClass { return try encodeNow() }
+    return { [self] in try $0.write(LogCodec.json(Self.self).encode(self)) }
+  }
+}
+
+/// A state machine that can decline automatic snapshots.
+package protocol SnapshotDeclining {
+  var allowsAutomaticSnapshots: Bool { get }
+}
