@@ -104,7 +104,7 @@ let package = Package(
     module("Consensus/RaftSessions", "LogFormat", collections("HashTreeCollections")),
     module("Consensus/RaftRuntime", "RaftNode", metrics),
     module("Consensus/RaftTransport", "RaftRuntime", nio("NIOCore"), nio("NIOPosix"), tls),
-    module("Consensus/RaftLog", "RaftRuntime", "RaftTransport", "RaftSessions", tracing),
+    module("Consensus/RaftLog", "RaftRuntime", "RaftTransport", tracing),
 
     module("Server/RESPCodec", "LogBuffers"),
     module("Server/RESPKeyspace", "RESPCodec", "RaftSessions", collections("DequeModule")),

@@ -1,45 +1,34 @@
-import LogFormat
-public import RaftRuntime
-
-/// An endless sequence of a log's committed entries.
+/// The committed entries of a `ReplicatedLog`, in log order.
 ///
-/// Create the sequence with `ReplicatedLog.committed(from:)`. Each entry is delivered once, in log
-/// order. Raft's internal entries are omitted, so the indices may have gaps. Entries are read on
-/// demand, in pages of about 1 MiB.
-public struct CommittedEntries: AsyncSequence, Sendable {
-  private let first: LogIndex
-  private let runtime: NodeRuntime
+/// Create the sequence with `entries(from:)` or `follow(from:)`. Raft's internal entries are
+/// omitted, so the indices may have gaps. Entries are read on demand from this node's own log, in
+/// pages of about 1 MiB.
+///
+/// The sequence never skips an entry. If a trim overtakes it, it continues until the entries have
+/// been deleted from disk, and then throws `compacted`.
+public struct CommittedEntries<Value: Sendable>: AsyncSequence, Sendable {
+  let cursor: LogCursor
+  let codec: LogCodec<Value>
 
-  init(from first: LogIndex, runtime: NodeRuntime) {
-    self.first = Swift.max(first, 1)
-    self.runtime = runtime
-  }
-
-  /// Creates an iterator that starts at the first requested index.
-  public func makeAsyncIterator() -> Iterator { Iterator(from: first, runtime: runtime) }
+  /// Creates an independent iterator. Its first call of `next` resolves the starting position.
+  public func makeAsyncIterator() -> Iterator { Iterator(cursor: cursor, codec: codec) }
 
   /// An iterator over committed entries.
   public struct Iterator: AsyncIteratorProtocol {
-    private var nextPageIndex: LogIndex
-    private let runtime: NodeRuntime
-    private var entries: ArraySlice<CommittedEntry> = []
+    fileprivate var cursor: LogCursor
+    fileprivate let codec: LogCodec<Value>
 
-    fileprivate init(from first: LogIndex, runtime: NodeRuntime) {
-      nextPageIndex = first
-      self.runtime = runtime
-    }
-
-    /// Waits for the next committed entry. Never returns `nil`; only an error ends the sequence.
+    /// Returns the next entry, or `nil` at the end of the sequence.
     ///
-    /// - Throws: `compacted` if a snapshot has replaced the next entry, `storage` if the entry is
-    ///   corrupt and the node has no peers, `stopped` if the node stops, or `cancelled`.
-    public mutating func next() async throws(ReplicatedLogError) -> CommittedEntry? {
-      while entries.isEmpty {
-        let page = try await runtime.committedPage(from: nextPageIndex)
-        entries = page.entries[...]
-        nextPageIndex = page.next
-      }
-      return entries.removeFirst()
+    /// - Throws: `compacted` if the entry is no longer retained, `codec` if it cannot be decoded,
+    ///   or `storage` if it is corrupt and the node has no peers. A finite read also throws
+    ///   `notLeader` if it cannot confirm the end of the log or obtain the entry in time.
+    public mutating func next(isolation actor: isolated (any Actor)? = #isolation)
+      async throws(ReplicatedLogError) -> LogEntry<Value>?
+    {
+      guard let entry = try await cursor.next() else { return nil }
+      let value = try codec.value(of: entry.payload, at: entry.index)
+      return LogEntry(index: entry.index, term: entry.term, value: value)
     }
   }
 }

@@ -1,388 +1,248 @@
-public import LogBuffers
-public import LogFormat
-package import LogIO
-import LogStorage
-public import Raft
-public import RaftNode
-public import RaftRuntime
-public import RaftTransport
-public import ServiceLifecycle
 import Synchronization
 
-/// One node of a Raft cluster: a replicated log and the state machine that it drives.
+/// One replica of a durable log that a Raft cluster keeps in the same order on every node.
 ///
-/// The node participates in the cluster while `run()` executes, directly or in a service group.
+///     let log = ReplicatedLog(configuration: NodeConfiguration(directory: "data"))
+///     try await log.withRunning {
+///       try await log.append("hello".utf8)
+///       for try await entry in log.entries() { print(entry.index, entry.payload.text) }
+///     }
 ///
-///     let log = try ReplicatedLog(options, machine: Counter())
-///     async let running: Void = log.run()
-///     let value = try await log.perform(Bytes("up"))
-///     let same = try await log.read { $0.value }
+/// The log keeps every entry until `trim(before:)` or a retention policy removes it. Every replica
+/// holds all retained entries, including a node that joins later.
 ///
-/// Any member that has finished joining accepts appends and reads, and contacts the leader on the
-/// caller's behalf. While there is no leader, requests wait for up to
-/// `ReplicatedLogOptions.leaderTimeout` and then fail with `notLeader`. Membership changes and
-/// leadership transfers are not forwarded: on a follower they fail with `notLeader`, and
-/// `ReplicatedLogError.leader` identifies the leader.
-///
-/// Requests throw `ReplicatedLogError`, whose code shows whether the request may have taken effect.
-/// In addition to the errors that each method lists, a request fails with `stopped` if the node has
-/// stopped, and with `cancelled` if its task is cancelled.
-///
-/// Every request completes exactly once, and the entries of a successful append are never rolled
-/// back. The data directory stays locked for as long as the node may write to it.
-public final class ReplicatedLog<Machine: StateMachine>: Service, Sendable {
-  private let host: any NodeHost
-  /// The node's runtime. It casts waiters to the state machine's types without checking. The casts
-  /// are safe because this class creates both the applier and the waiters for the same `Machine`.
-  private let runtime: NodeRuntime
-  private let lock: any DirectoryLock
-  private let termination = Promise<Void, any Error>()
-  private let hasStarted = Atomic(false)
-  private let hasRun = Atomic(false)
+/// Indices increase, but have gaps where Raft has stored internal entries. See `ClusterNode` for
+/// the lifecycle, membership changes and the errors that all requests share.
+public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Sendable {
+  private let codec: LogCodec<Value>
+  /// A start of the retained range and the first application entry at or after it.
+  private let knownStart = Mutex<ClosedRange<LogIndex>>(0...0)
 
-  /// Creates a node that connects to its peers over TCP, and locks its data directory.
-  ///
-  /// - Parameters:
-  ///   - options: The node's identity, data directory and peers. The directory is created if it
-  ///     does not exist.
-  ///   - machine: The state machine, either new or as the application last persisted it.
-  ///   - certificates: The certificates for mutual TLS, or `nil` for unencrypted connections.
-  /// - Throws: `LogError` if the directory cannot be created or locked. `NodeError` if the options
-  ///   or certificates are invalid, or a thread cannot be started.
-  public convenience init(
-    _ options: ReplicatedLogOptions, machine: sending Machine, certificates: Certificates? = nil
-  ) throws {
-    let logger = options.logger
-    try self.init(options, machine: machine) {
-      try TCPHost(logger: logger, certificates: certificates)
+  /// Creates a log of values that `codec` serializes. It has no effect until it is run.
+  public init(codec: LogCodec<Value>, configuration: NodeConfiguration) {
+    self.codec = codec
+    var configuration = configuration
+    if configuration.options.snapshots == nil {
+      // Snapshots of a plain log are tiny, so trimmed entries are of no use to lagging followers.
+      configuration.options.snapshots = SnapshotPolicy()
+      configuration.options.snapshots?.entriesKept = 0
     }
+    super.init(configuration, state: LogReplica())
   }
-
-  /// Creates a node on a custom host. `host` is called once the data directory is locked.
-  package convenience init(
-    _ options: ReplicatedLogOptions, machine: sending Machine, host: () throws -> any NodeHost
-  ) throws {
-    let directory: POSIXDirectory
-    do throws(StorageError) {
-      directory = try POSIXDirectory(path: options.path, create: true)
-    } catch {
-      throw LogError(error)
-    }
-    try self.init(options, machine: machine, in: directory, host: host)
-  }
-
-  package init(
-    _ options: ReplicatedLogOptions, machine: sending Machine, in directory: any StorageDirectory,
-    host: () throws -> any NodeHost
-  ) throws {
-    do {
-      try options.node.raft.validate()
-    } catch {
-      throw NodeError(code: .invalidOptions, message: error.message)
-    }
-    lock = try LogOpener.lock(
-      directory, options: options.node.engine, isMember: true,
-      seed: UInt64.random(in: 0 ... .max))
-    self.host = try host()
-    let termination = termination
-    var options = options
-    options.node.snapshots = options.node.snapshots ?? Machine.snapshots
-    runtime = NodeRuntime(options, host: self.host, directory: directory, applier: Applier(machine))
-    {
-      termination.complete($0.map { .failure($0) } ?? .success(()))
-    }
-  }
-
-  // MARK: Lifecycle
-
-  /// Runs the node until `stop()` is called, its service group shuts down or the task is cancelled.
-  ///
-  /// Call this method only once.
-  ///
-  /// - Throws: `LogError` if the log cannot be opened, or `NodeError` for any other fatal error.
-  public func run() async throws {
-    guard !hasRun.exchange(true, ordering: .relaxed) else {
-      throw NodeError(
-        code: .invalidOptions,
-        message: "run() was already called; run a node once, directly or in a service group")
-    }
-    start()
-    let result = await withTaskCancellationOrGracefulShutdownHandler {
-      await termination.result()
-    } onCancelOrGracefulShutdown: { [self] in
-      stop()
-    }
-    await host.shutdown()
-    lock.release()
-    try result.get()
-  }
-
-  /// Begins a graceful shutdown and returns immediately.
-  ///
-  /// The node transfers leadership if it is the leader, completes pending writes and closes the
-  /// log. `run()` then returns.
-  public func stop() { runtime.stop() }
-
-  /// Starts the node without waiting for it to stop. Only the first call has an effect.
-  package func start() {
-    guard !hasStarted.exchange(true, ordering: .relaxed) else { return }
-    runtime.start()
-  }
-
-  /// Fails all pending requests after a simulated crash. The caller must ensure that no work is
-  /// running on the host's event loop or lanes.
-  package func abandon() { runtime.abandon() }
-
-  package var leaderTimeout: Duration { runtime.leaderTimeout }
-
-  /// The result with which the node stopped, or nil if it has not stopped.
-  package var outcome: Result<Void, any Error>? { termination.currentResult }
 
   // MARK: Appending
 
-  /// Appends entries atomically and waits until they are committed, and therefore durable on a
-  /// majority of the voters.
+  /// Appends an entry and waits until it is committed, and therefore durable on a majority of the
+  /// voters.
   ///
-  /// The entries receive consecutive indices. The state machine may not have applied them when this
-  /// method returns; use `perform` to wait for that.
+  /// Concurrent appends share one write and one sync.
   ///
   /// - Parameters:
-  ///   - payloads: The payloads of one or more entries, in order. Each is limited to
-  ///     `EngineOptions.entryBytesMax`, and the encoded batch to 64 MiB.
-  ///   - fence: If set, the entries are rejected unless this is the current term.
-  /// - Returns: The position of the last entry.
-  /// - Throws: `unknownOutcome` if the node cannot determine whether the entries were committed.
-  ///   `notLeader`, `overloaded`, `fenced`, `tooLarge`, `invalidRequest` or `storage` if they were
-  ///   rejected.
+  ///   - value: The value to append. Its encoding is limited to `EngineOptions.entryBytesMax`.
+  ///   - lastIndex: If set, the leader rejects the append unless its last entry has this index.
+  ///     Uncommitted and trimmed entries count, and internal entries do not. Pass 0 for a new log.
+  ///   - fence: If set, the append is rejected unless this is the current term.
+  /// - Returns: The index of the entry.
+  /// - Throws: `unknownOutcome` if the node cannot determine whether the entry was committed.
+  ///   `notLeader`, `overloaded`, `unexpectedIndex`, `fenced`, `tooLarge`, `codec` or `storage` if
+  ///   it was rejected.
   @discardableResult
   public func append(
-    _ payloads: [Bytes], fence: Term? = nil
-  ) async throws(ReplicatedLogError) -> LogPosition {
-    try await enqueue(payloads, fence: fence).committed()
+    _ value: Value, ifLastIndexIs lastIndex: LogIndex? = nil, fence: Term? = nil
+  ) async throws(ReplicatedLogError) -> LogIndex {
+    try await append(
+      payloads: [codec.payload(for: value)],
+      options: ProposalOptions(fence: fence, expectedLastIndex: lastIndex))
   }
 
-  /// Queues entries to be appended atomically, and returns immediately.
+  /// Appends entries atomically, with consecutive indices, and waits until they are committed.
+  ///
+  /// The entries are limited to 64 MiB in total. See `append(_:ifLastIndexIs:fence:)` for the
+  /// conditions.
+  ///
+  /// - Returns: The indices of the entries.
+  /// - Throws: The errors of `append`, or `invalidRequest` if `values` is empty.
+  @discardableResult
+  public func append(
+    contentsOf values: some Sequence<Value>, ifLastIndexIs lastIndex: LogIndex? = nil,
+    fence: Term? = nil
+  ) async throws(ReplicatedLogError) -> ClosedRange<LogIndex> {
+    let payloads = try values.map(codec.payload)
+    let last = try await append(
+      payloads: payloads, options: ProposalOptions(fence: fence, expectedLastIndex: lastIndex))
+    return last + 1 - LogIndex(payloads.count)...last
+  }
+
+  /// Queues entries to be appended atomically, without waiting for them to be committed.
   ///
   /// Appends from one task reach the log in the order of the calls. However, if one append fails,
   /// later appends may still be committed. To prevent this when the failure is caused by a change
   /// of leader, pass the current term as the `fence` of each append.
   ///
-  /// - Parameters:
-  ///   - payloads: The payloads of the entries, in order.
-  ///   - fence: If set, the entries are rejected unless this is the current term.
   /// - Returns: A handle whose `committed()` method reports the outcome, including a rejection.
-  public func enqueue(_ payloads: [Bytes], fence: Term? = nil) -> PendingAppend {
-    PendingAppend(promise: runtime.enqueue(payloads, fence: fence))
-  }
-
-  /// Appends a command and waits until this node's state machine has applied it.
-  ///
-  /// - Parameters:
-  ///   - command: The payload of the entry.
-  ///   - fence: If set, the command is rejected unless this is the current term.
-  /// - Returns: The state machine's output.
-  /// - Throws: The errors of `append`, or `unknownOutput` if the command was committed but its
-  ///   output is not available on this node. Use a `ClientSession` to retry safely after
-  ///   `unknownOutcome`.
-  public func perform(
-    _ command: Bytes, fence: Term? = nil
-  ) async throws(ReplicatedLogError) -> Machine.Output {
-    try await Promise.awaiting { reply in perform(command, fence: fence) { reply.complete($0) } }
-  }
-
-  /// Performs a command and calls `reply` once, on an unspecified thread.
-  package func perform(
-    _ command: Bytes, fence: Term? = nil,
-    _ reply: consuming @escaping @Sendable (Result<Machine.Output, ReplicatedLogError>) -> Void
-  ) {
-    unsafe runtime.perform(command, fence: fence, for: ProposalWaiter(reply))
-  }
-
-  /// Appends entries atomically and calls `reply` once, on an unspecified thread.
-  package func submit(
-    _ payloads: consuming [Bytes], fence: Term? = nil,
-    _ reply: consuming @escaping @Sendable (RequestOutcome) -> Void
-  ) {
-    runtime.submit(payloads, fence: fence, reply)
+  public func enqueue(_ values: some Sequence<Value>, fence: Term? = nil)
+    async throws(ReplicatedLogError) -> PendingAppend
+  {
+    let payloads = try values.map(codec.payload)
+    let promise = try await request("enqueue") {
+      $0.enqueue(payloads, options: ProposalOptions(fence: fence))
+    }
+    return PendingAppend(node: self, promise: promise)
   }
 
   // MARK: Reading
 
-  /// Performs a linearizable read (ReadIndex, Raft dissertation 6.4).
+  /// Returns the entries from a position through the end of the log at the start of the iteration.
+  public func entries(
+    from start: ReadPosition = .earliest, consistency: ReadConsistency = .linearizable
+  ) -> CommittedEntries<Value> {
+    CommittedEntries(
+      cursor: LogCursor(self, from: start, consistency: consistency, isFollowing: false),
+      codec: codec)
+  }
+
+  /// Returns the entries from a position onward, and waits for more at the end of the log.
   ///
-  /// The state passed to `body` reflects every write that was committed before this call,
-  /// regardless of the node to which the write was submitted.
+  ///     for try await entry in log.follow(from: .after(lastProcessed)) { process(entry) }
   ///
-  /// - Parameter body: Extracts a value from the state machine. It runs on the state machine's
-  ///   thread, and no entries are applied until it returns.
-  /// - Returns: The result of `body`.
-  /// - Throws: `notLeader` if no leader confirmed the read in time, or `overloaded` if too many
-  ///   reads are pending.
-  public func read<Value: Sendable>(
-    _ body: @escaping @Sendable (Machine) -> Value
-  ) async throws(ReplicatedLogError) -> Value {
-    try await runtime.waitingForLeader(isForwarded: true) { reply in
-      read { reply.complete($0.map(body)) }
+  /// The sequence waits through elections and partitions. It ends when the node stops or the task's
+  /// service shuts down gracefully, and throws if the node fails or the task is cancelled.
+  public func follow(from start: ReadPosition = .earliest) -> CommittedEntries<Value> {
+    let consistency: ReadConsistency = start == .latest ? .linearizable : .local
+    return CommittedEntries(
+      cursor: LogCursor(self, from: start, consistency: consistency, isFollowing: true),
+      codec: codec)
+  }
+
+  /// The indices of the first and last retained entries. This is a linearizable read.
+  public var bounds: LogBounds {
+    get async throws(ReplicatedLogError) {
+      while true {
+        let state = try await retentionState("bounds", .linearizable)
+        if let first = try await firstEntryIndex(in: state) {
+          return LogBounds(firstIndex: first, lastIndex: state.lastIndex)
+        }
+      }
     }
   }
 
-  /// Makes one attempt at a linearizable read, without waiting for a leader.
-  package func read(_ body: @escaping @Sendable (Result<Machine, ReplicatedLogError>) -> Void) {
-    unsafe runtime.read(ReadWaiter(body))
+  /// Skips the internal entries at the start of the range. Returns `nil` after a concurrent trim.
+  private func firstEntryIndex(in state: RetentionState) async throws(ReplicatedLogError)
+    -> LogIndex?
+  {
+    let start = state.startIndex
+    if start >= state.lastIndex { return start }
+    if case let known = knownStart.withLock({ $0 }), known.contains(start) {
+      return known.upperBound
+    }
+    var cursor = LogCursor(self, from: .index(start), consistency: .local, isFollowing: false)
+    do {
+      guard let first = try await cursor.next()?.index else { return nil }
+      knownStart.withLock { $0 = start...first }
+      return first
+    } catch {
+      guard error.code == .compacted else { throw error }
+      return nil
+    }
   }
 
-  /// Waits until this node has applied every write that was committed before this call.
+  // MARK: Retention
+
+  /// Removes the entries before an index from every replica.
   ///
-  /// Later calls of `readLocally` observe those writes.
-  ///
-  /// - Throws: The errors of `read`.
-  public func readBarrier() async throws(ReplicatedLogError) { try await read { _ in } }
-
-  /// Reads this node's state without contacting the leader. The state may be stale.
-  ///
-  /// During startup, the state machine may not have restored its snapshot or replayed the log yet.
-  ///
-  /// - Parameter body: Extracts a value from the state machine. It runs on the state machine's
-  ///   thread, and no entries are applied until it returns.
-  /// - Returns: The result of `body`.
-  public func readLocally<Value: Sendable>(
-    _ body: @escaping @Sendable (Machine) -> Value
-  ) async throws(ReplicatedLogError) -> Value {
-    try await Promise.awaiting { reply in readLocally { reply.complete($0.map(body)) } }
-  }
-
-  /// Calls `body` once with this node's state, which may be stale.
-  package func readLocally(
-    _ body: @escaping @Sendable (Result<Machine, ReplicatedLogError>) -> Void
-  ) {
-    unsafe runtime.readLocally(ReadWaiter(body))
-  }
-
-  /// Returns the committed entries starting at `index`, including those committed in the future.
-  ///
-  ///     for try await entry in log.committed(from: lastProcessed + 1) {
-  ///       process(entry.payload)
-  ///     }
-  ///
-  /// - Parameter index: The lowest index to deliver. If that entry has been compacted, iteration
-  ///   fails with `compacted`.
-  public func committed(from index: LogIndex = 1) -> CommittedEntries {
-    CommittedEntries(from: index, runtime: runtime)
-  }
-
-  // MARK: Status
-
-  /// Returns the node's Raft status, or `nil` while it is bootstrapping, joining or recovering.
-  public func status() async throws(ReplicatedLogError) -> Status? { try await runtime.status() }
-
-  /// Calls `body` with the Raft status, or with nil if the node is starting or has stopped.
-  package func withStatus(_ body: @escaping @Sendable (Status?) -> Void) {
-    runtime.withStatus(body)
-  }
-
-  /// Returns the log's disk usage, or `nil` while the node is bootstrapping, joining or recovering.
-  public func storage() async throws(ReplicatedLogError) -> StorageStatus? {
-    try await runtime.storage()
-  }
-
-  // MARK: Membership
-
-  /// Adds a node that becomes a voter once it has caught up. Call this on the leader.
-  ///
-  /// The new node must be running with `ReplicatedLogOptions.join` set to members of this cluster.
-  /// If the node is already a member and `old` is `nil`, only its address is updated.
+  /// Each node then frees the disk space in the background, one segment at a time.
   ///
   /// - Parameters:
-  ///   - node: The ID and address of the node.
-  ///   - old: A member to remove at the moment when the new node becomes a voter.
-  /// - Returns: The position of the committed configuration entry. The node may still be catching
-  ///   up.
-  /// - Throws: The errors of `change`. Also `invalidRequest` if the node does not identify itself
-  ///   at its address within five seconds.
-  @discardableResult
-  public func add(
-    _ node: PeerAddress, replacing old: NodeID? = nil
-  ) async throws(ReplicatedLogError) -> LogPosition {
-    try await runtime.changeCluster(.add(node, as: .joining, replacing: old))
+  ///   - index: The first index to keep. An index past the end removes all current entries, and an
+  ///     index that is already trimmed has no effect.
+  ///   - fence: If set, the trim is rejected unless this is the current term.
+  /// - Throws: The errors of `append`.
+  public func trim(before index: LogIndex, fence: Term? = nil) async throws(ReplicatedLogError) {
+    try await perform("trim", .trim(before: index, policyIndex: 0), fence: fence)
   }
 
-  /// Adds a node that receives the log but does not vote until promoted. Call this on the leader.
+  /// Replaces the cluster's retention policy. By default, the log keeps every entry.
   ///
-  /// - Parameter node: The ID and address of the node, which must be running with
-  ///   `ReplicatedLogOptions.join` set to members of this cluster.
-  /// - Returns: The position of the committed configuration entry.
-  /// - Throws: The errors of `add`.
-  @discardableResult
-  public func addLearner(_ node: PeerAddress) async throws(ReplicatedLogError) -> LogPosition {
-    try await runtime.changeCluster(.add(node, as: .learner, replacing: nil))
+  /// The policy is replicated and survives restarts. The leader trims the entries that exceed
+  /// either limit, whether or not they have been read.
+  ///
+  /// - Parameters:
+  ///   - bytes: The amount of log to keep, measured on the leader's disk, or `nil` for no limit.
+  ///     The leader trims whole segments, so it keeps up to two segments more; see
+  ///     `EngineOptions.segmentBytes`.
+  ///   - age: How long to keep an entry, by the leaders' wall clocks, or `nil` for no limit. An
+  ///     entry may be kept about 2% longer. Entries that were appended without an age limit count
+  ///     as appended now.
+  /// - Throws: The errors of `append`, or `invalidRequest` if a limit is not positive.
+  public func setRetention(bytes: Int? = nil, age: Duration? = nil) async throws(ReplicatedLogError)
+  {
+    guard bytes ?? 1 > 0, age.map({ $0 > .zero }) ?? true else {
+      throw ReplicatedLogError(
+        .invalidRequest,
+        "retention limits must be positive (bytes: \(bytes, default: "nil"), age: "
+          + "\(age, default: "nil")); pass nil for no limit")
+    }
+    let milliseconds = age.map { max(1, UInt64(clamping: $0.attoseconds / 1_000_000_000_000_000)) }
+    try await perform(
+      "setRetention", .policy(bytes: UInt64(bytes ?? 0), age: milliseconds ?? 0), fence: nil)
   }
 
-  /// Makes a learner a voter once it has caught up. Call this on the leader.
-  ///
-  /// - Parameter learner: The ID of the learner.
-  /// - Returns: The position of the committed configuration entry that requests the promotion. The
-  ///   learner may not be a voter yet.
-  /// - Throws: The errors of `change`.
-  @discardableResult
-  public func promote(_ learner: NodeID) async throws(ReplicatedLogError) -> LogPosition {
-    try await runtime.changeCluster(.promote(learner))
+  /// The cluster's retention policy. This is a linearizable read.
+  public var retention: RetentionPolicy {
+    get async throws(ReplicatedLogError) {
+      try await retentionState("retention", .linearizable).policy
+    }
   }
 
-  /// Removes a member. Call this on the leader, which may remove itself.
-  ///
-  /// Stop the removed node afterwards.
-  ///
-  /// - Parameter member: The ID of the voter or learner to remove.
-  /// - Returns: The position of the committed configuration entry.
-  /// - Throws: The errors of `change`.
-  @discardableResult
-  public func remove(_ member: NodeID) async throws(ReplicatedLogError) -> LogPosition {
-    try await runtime.changeCluster(.remove(member))
+  /// Appends a command and waits until this node has applied it.
+  private func perform(_ name: String, _ command: RetentionCommand, fence: Term?)
+    async throws(ReplicatedLogError)
+  {
+    let options = ProposalOptions(fence: fence, kind: .retention)
+    try await request(name) { (runtime) throws(ReplicatedLogError) in
+      do throws(ReplicatedLogError) {
+        try await Promise<Void, ReplicatedLogError>.awaiting { reply in
+          unsafe runtime.perform(
+            command.encoded, options: options, for: ProposalWaiter<Void> { reply.complete($0) })
+        }
+      } catch {
+        // The command has no output, so it is sufficient that it is committed.
+        guard error.code == .unknownOutput else { throw error }
+      }
+    }
   }
 
-  /// Changes several members at once. Call this on the leader.
+  /// Returns a service that runs `body` whenever this node is the leader.
   ///
-  /// Unlike `add`, this method does not contact new members to verify their identity.
-  ///
-  /// - Parameter change: The change to propose.
-  /// - Returns: The position of the committed configuration entry.
-  /// - Throws: `notLeader` on a follower. `invalidRequest` if the change is invalid or another
-  ///   change is pending. `unknownOutcome` if the node cannot determine whether it was committed.
-  @discardableResult
-  public func change(_ change: MembershipChange) async throws(ReplicatedLogError) -> LogPosition {
-    try await runtime.changeCluster(.reconfigure(change))
+  /// - Parameter body: Receives the term. Pass it as the `fence` of appends, so that they are
+  ///   rejected once this node has been deposed.
+  public func leaderService(_ body: @escaping @Sendable (Term) async throws -> Void)
+    -> LeaderService
+  {
+    LeaderService(node: self, body: body)
+  }
+}
+
+extension ReplicatedLog<Bytes> {
+  /// Creates a log of raw payloads. It has no effect until it is run.
+  public convenience init(configuration: NodeConfiguration) {
+    self.init(codec: .bytes, configuration: configuration)
   }
 
-  /// Transfers leadership to another voter and waits until that voter is the leader.
-  ///
-  /// Call this on the leader. See the Raft dissertation, section 3.10.
-  ///
-  /// - Parameter target: The ID of the voter that should become the leader.
-  /// - Throws: `notLeader` on a follower. `invalidRequest` if the target is not another voter.
-  ///   `unknownOutcome` if the target did not take over in time or another node was elected. The
-  ///   target may still take over, and this node may have stepped down.
-  public func transferLeadership(to target: NodeID) async throws(ReplicatedLogError) {
-    try await runtime.transferLeadership(to: target)
+  /// Appends any sequence of bytes, such as `Data`, in the same way as a `Bytes` value.
+  @discardableResult @_disfavoredOverload
+  public func append(
+    _ payload: some Sequence<UInt8>, ifLastIndexIs lastIndex: LogIndex? = nil, fence: Term? = nil
+  ) async throws(ReplicatedLogError) -> LogIndex {
+    try await append(Bytes(payload), ifLastIndexIs: lastIndex, fence: fence)
   }
 
-  // MARK: Maintenance
-
-  /// Takes a snapshot of this node's state machine, which allows the log to be compacted.
-  ///
-  /// - Returns: The index of the last entry in the snapshot.
-  /// - Throws: `storage` if the state could not be captured or the snapshot could not be stored.
-  @discardableResult
-  public func takeSnapshot() async throws(ReplicatedLogError) -> LogIndex {
-    try await runtime.takeSnapshot()
+  /// Appends sequences of bytes, such as an array of `Data`, in the same way as `Bytes` values.
+  @discardableResult @_disfavoredOverload
+  public func append(
+    contentsOf payloads: some Sequence<some Sequence<UInt8>>,
+    ifLastIndexIs lastIndex: LogIndex? = nil, fence: Term? = nil
+  ) async throws(ReplicatedLogError) -> ClosedRange<LogIndex> {
+    try await append(contentsOf: payloads.map { Bytes($0) }, ifLastIndexIs: lastIndex, fence: fence)
   }
-
-  /// Verifies this node's entire log on disk and repairs corrupt data from its peers.
-  ///
-  /// Returns when all checks and repair attempts have finished. The node also scrubs periodically;
-  /// see `NodeOptions.scrubCycle`.
-  ///
-  /// - Returns: A report of the scrub. Corruption that could not be repaired does not cause an
-  ///   error, so check `ScrubReport.corruptFiles`.
-  @discardableResult
-  public func scrub() async throws(ReplicatedLogError) -> ScrubReport { try await runtime.scrub() }
 }

@@ -52,16 +52,16 @@ enum RaftCommand {
     guard arguments.isAtEnd else { throw .syntax }
   }
 
-  func execute(on log: ReplicatedLog<KeyspaceMachine>) async -> Reply {
+  func execute(on log: ReplicatedStateMachine<KeyspaceMachine>) async -> Reply {
     do throws(ReplicatedLogError) {
       switch self {
       case .snapshot: return .integer(Int64(try await log.takeSnapshot()))
       case .scrub: return try await log.scrub().reply
       case .transfer(let id):
         try await log.transferLeadership(to: id)
-      case .add(let node, isLearner: false): try await log.add(node)
-      case .add(let node, isLearner: true): try await log.addLearner(node)
-      case .replace(let old, let node): try await log.add(node, replacing: old)
+      case .add(let node, isLearner: false): try await log.add(node.id, at: node.address)
+      case .add(let node, isLearner: true): try await log.addLearner(node.id, at: node.address)
+      case .replace(let old, let node): try await log.add(node.id, at: node.address, replacing: old)
       case .promote(let id): try await log.promote(id)
       case .remove(let id): try await log.remove(id)
       case .status, .members, .leader:

@@ -7,7 +7,7 @@ package import RaftLog
 ///
 /// Blocked stream readers are woken only between transactions, so they never see a partially
 /// applied transaction.
-package struct KeyspaceMachine: StateMachine {
+package struct KeyspaceMachine: StateMachine, SnapshotDeclining {
   /// The result of applying a transaction.
   package struct Output: Sendable {
     /// The log index of the transaction.
@@ -25,33 +25,45 @@ package struct KeyspaceMachine: StateMachine {
 
   package init() {}
 
-  /// Applies the transaction in `entry`.
+  /// Applies the transaction in `payload`.
   ///
   /// - Throws: `FormatError` if the transaction is malformed or needs a newer raftlog version.
   ///   Skipping the entry would make this node diverge from the others.
-  package mutating func apply(_ entry: CommittedEntry) throws(FormatError) -> Output {
-    let payload = entry.payload
+  package mutating func apply(_ payload: Bytes, context: CommandContext) throws(FormatError)
+    -> Output
+  {
     // An entry that is not a transaction, such as a line of text, does not affect the keyspace.
     guard let transaction = try CommittedTransaction(decoding: payload.span) else {
       allowsAutomaticSnapshots = false
-      return Output(index: entry.index, replies: [])
+      return Output(index: context.index, replies: [])
     }
     let streams = blockedReaders.isEmpty ? [] : transaction.appendedStreams
-    let replies = keyspace.apply(consume transaction, isAwaited: entry.isAwaited)
+    let replies = keyspace.apply(consume transaction, isAwaited: context.needsOutput)
     // Wake readers now, because the next transaction may trim the new entries.
     blockedReaders.retryReads(for: streams, in: keyspace)
-    return Output(index: entry.index, replies: replies)
+    return Output(index: context.index, replies: replies)
   }
 
-  package func capture() -> StateCapture {
+  package func snapshot() -> StateCapture {
     let keyspace = keyspace
     return { state in try keyspace.encode { record throws in try state.write(record: record) } }
   }
 
-  package mutating func restore(_ state: inout StateReader) throws {
+  package mutating func restore(from state: inout StateReader) throws {
     var restored = Keyspace()
     while let record = try state.readRecord() { try restored.restoreRecord(record.span) }
     keyspace = restored
     blockedReaders.retryAllReads(in: keyspace)
+  }
+}
+
+extension ReplicatedStateMachine<KeyspaceMachine> {
+  /// Creates a node with an empty keyspace.
+  package convenience init(configuration: NodeConfiguration) {
+    // The keyspace copies the bytes that it keeps, and caches replies in its own client sessions.
+    let codec = LogCodec<Bytes>(encode: { $0 }, decodeInPlace: { $0 })
+    self.init(
+      KeyspaceMachine(), codec: CommandCodec(command: codec, output: nil),
+      configuration: configuration)
   }
 }

@@ -81,12 +81,13 @@ final class ClientOperation: @unchecked Sendable {
 
   func start() {
     switch work {
-    case .write(let entry, _): service.log.perform(entry) { [self] in handleWriteResult($0) }
+    case .write(let entry, _):
+      service.log.perform(payload: entry) { [self] in handleWriteResult($0) }
     case .read, .blockingRead:
       if ticket.readsLocally {
-        service.log.readLocally { [self] in executeRead(on: $0) }
+        service.log.readImmediately { [self] in executeRead(on: $0) }
       } else {
-        service.log.read { [self] in executeRead(on: $0) }
+        service.log.attemptRead { [self] in executeRead(on: $0) }
       }
     case .evaluateReplies(let pending):
       service.host.execute(on: .stateMachine) { [self] in

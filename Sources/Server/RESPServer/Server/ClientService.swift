@@ -15,7 +15,7 @@ package import RaftLog
 /// A write is acknowledged only after it is durable on a majority. If the outcome of a write is
 /// unknown, the client receives `UNKNOWNOUTCOME` and the server does not retry it.
 package final class ClientService: Sendable {
-  let log: ReplicatedLog<KeyspaceMachine>
+  let log: ReplicatedStateMachine<KeyspaceMachine>
   let host: any NodeHost
   let options: ServerOptions
   let logger: Logger
@@ -24,7 +24,7 @@ package final class ClientService: Sendable {
   private let startedAt: Duration
 
   package init(
-    _ log: ReplicatedLog<KeyspaceMachine>, on host: any NodeHost, _ options: ServerOptions,
+    _ log: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost, _ options: ServerOptions,
     logger: Logger
   ) {
     (self.log, self.host, self.options, self.logger) = (log, host, options, logger)
@@ -52,7 +52,9 @@ package final class ClientService: Sendable {
 
   private func report() async -> ServerReport {
     let status = try? await log.status()
-    let keys = try? await log.readLocally { $0.keyspace.count }
+    let keys = try? await Promise.awaiting { reply in
+      log.readImmediately { reply.complete($0.map { $0.keyspace.count }) }
+    }
     let uptime = host.now - startedAt
     return await withCheckedContinuation { continuation in
       let isScheduled = host.execute { [self] in

@@ -13,9 +13,9 @@ import Synchronization
 /// Every node accepts reads and writes, and contacts the leader when necessary. In a service group,
 /// list the server after its node so that the server stops first.
 ///
-///     options.leaderTimeout = .zero  // the server uses ServerOptions.leaderTimeout instead
-///     let host = try TCPHost(logger: logger)
-///     let node = try ReplicatedLog(options, machine: KeyspaceMachine()) { host }
+///     configuration.requestTimeout = .zero  // the server uses ServerOptions.leaderTimeout instead
+///     let node = ReplicatedStateMachine<KeyspaceMachine>(configuration: configuration)
+///     let host = try node.prepare { try TCPHost(logger: logger) }
 ///     let serverOptions = ServerOptions(host: "127.0.0.1", port: 6379)
 ///     let server = RESPServer(node, on: host, serverOptions, logger: logger)
 package final class RESPServer: Service, @unchecked Sendable {
@@ -38,7 +38,7 @@ package final class RESPServer: Service, @unchecked Sendable {
   ///   - options: The listen address, password and limits.
   ///   - logger: The logger for server events, such as forced disconnects.
   package init(
-    _ log: ReplicatedLog<KeyspaceMachine>, on host: TCPHost, _ options: ServerOptions,
+    _ log: ReplicatedStateMachine<KeyspaceMachine>, on host: TCPHost, _ options: ServerOptions,
     logger: Logger
   ) {
     self.host = host
@@ -50,13 +50,14 @@ package final class RESPServer: Service, @unchecked Sendable {
   /// `run()` calls this method if the server is not listening yet.
   ///
   /// - Returns: The bound port.
-  /// - Throws: `NodeError` if binding fails, or if the node's `leaderTimeout` is not zero.
+  /// - Throws: `NodeError` if binding fails, or if the node's `requestTimeout` is not zero.
   package func bind() async throws -> Int {
-    guard service.log.leaderTimeout <= .zero else {
+    let timeout = service.log.configuration.requestTimeout
+    guard timeout <= .zero else {
       throw NodeError(
         code: .invalidOptions,
         message:
-          "ReplicatedLogOptions.leaderTimeout is \(service.log.leaderTimeout), but the server "
+          "NodeConfiguration.requestTimeout is \(timeout), but the server "
           + "retries commands itself; set it to zero and use ServerOptions.leaderTimeout")
     }
     let options = service.options
@@ -82,7 +83,7 @@ package final class RESPServer: Service, @unchecked Sendable {
 
   /// Serves clients until the server is stopped and all connections have closed.
   ///
-  /// - Throws: `NodeError` if binding fails, or if the node's `leaderTimeout` is not zero.
+  /// - Throws: `NodeError` if binding fails, or if the node's `requestTimeout` is not zero.
   package func run() async throws {
     if !isBound.load(ordering: .relaxed) { _ = try await bind() }
     await withTaskCancellationOrGracefulShutdownHandler {

@@ -12,15 +12,15 @@ import RaftNode
 ///   entries of the leader's commit index, unless its state machine is waiting for a repair.
 /// - `/status` returns the node's status as JSON.
 /// - `/` returns the status page, which polls `/status` every second.
-package struct NodeMonitor<Machine: StateMachine>: Sendable {
-  private let node: ReplicatedLog<Machine>
+package struct NodeMonitor: Sendable {
+  private let node: ClusterNode
   private let metrics: MetricsRegistry
 
   /// The lag limit for `/readyz`. A node is not ready if it has more than this many committed
   /// entries left to apply.
   private static var lagMax: LogIndex { 10_000 }
 
-  package init(_ node: ReplicatedLog<Machine>, _ metrics: MetricsRegistry) {
+  package init(_ node: ClusterNode, _ metrics: MetricsRegistry) {
     self.node = node
     self.metrics = metrics
   }

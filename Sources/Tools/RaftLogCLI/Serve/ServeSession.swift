@@ -15,7 +15,7 @@ import RaftTransport
 struct ServeSession {
   /// A node whose state machine is the Redis keyspace. The node maintains the keyspace even without
   /// `--client`, because peers that serve clients may install this node's snapshots.
-  typealias Node = ReplicatedLog<KeyspaceMachine>
+  typealias Node = ReplicatedStateMachine<KeyspaceMachine>
 
   private let node: Node
   /// The Redis server, or `nil` without `--client`.
@@ -30,28 +30,23 @@ struct ServeSession {
   init(_ settings: ServeSettings, _ input: StandardInput, proposesInput: Bool) throws {
     let logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
     let metrics = MetricsRegistry()
-    var host: TCPHost?
-    var options = ReplicatedLogOptions(
-      id: settings.id, path: settings.path, peers: settings.peers, logger: logger, metrics: metrics)
-    options.join = settings.join
-    options.node = settings.node
+    var configuration = NodeConfiguration(
+      id: settings.id, directory: settings.path, peers: settings.peers)
+    configuration.join = settings.join.map(\.address)
+    configuration.options = settings.node
+    configuration.logger = logger
+    configuration.metrics = metrics
     // Disable the node's own retries. `RESPServer` and `propose` retry instead, so that they can
     // give up when the client disconnects or the input is stopped.
-    options.leaderTimeout = .zero
-    self.node = try ReplicatedLog(options, machine: KeyspaceMachine()) {
-      let tcpHost = try TCPHost(logger: logger, certificates: settings.certificates)
-      host = tcpHost
-      return tcpHost
+    configuration.requestTimeout = .zero
+    let node = Node(configuration: configuration)
+    let host = try node.prepare { try TCPHost(logger: logger, certificates: settings.certificates) }
+    server = settings.server.map { RESPServer(node, on: host, $0, logger: logger) }
+    let monitor = NodeMonitor(node, metrics)
+    adminEndpoint = settings.adminAddress.map { address in
+      (AdminHTTPServer(on: host) { await monitor.response(for: $0) }, address.host, address.port)
     }
-    server = settings.server.flatMap { [node = self.node] server in
-      host.map { RESPServer(node, on: $0, server, logger: logger) }
-    }
-    let monitor = NodeMonitor(self.node, metrics)
-    adminEndpoint = settings.adminAddress.flatMap { address in
-      host.map {
-        (AdminHTTPServer(on: $0) { await monitor.response(for: $0) }, address.host, address.port)
-      }
-    }
+    self.node = node
     self.logger = logger
     self.input = input
     self.proposesInput = proposesInput
@@ -126,8 +121,8 @@ struct ServeSession {
     guard !lines.isEmpty else { return }
     while !input.isStopped {
       switch append(lines) {
-      case .success(let position):
-        return try printIndices(lines.count) { position.index + 1 - LogIndex(lines.count - $0) }
+      case .success(let last):
+        return try printIndices(lines.count) { last + 1 - LogIndex(lines.count - $0) }
       case .failure(let error) where error.code == .unknownOutcome:
         return try printIndices(lines.count) { _ in nil }
       // Stop reading input without throwing an error, because `node.run()` reports why the node
@@ -142,10 +137,12 @@ struct ServeSession {
     }
   }
 
-  private func append(_ lines: [Bytes]) -> Result<LogPosition, ReplicatedLogError> {
+  private func append(_ lines: [Bytes]) -> Result<LogIndex, ReplicatedLogError> {
     let node = node
     return Result { () throws(ReplicatedLogError) in
-      try blocking { () async throws(ReplicatedLogError) in try await node.append(lines) }
+      try blocking { () async throws(ReplicatedLogError) in
+        try await node.append(payloads: lines, options: ProposalOptions())
+      }
     }
   }
 

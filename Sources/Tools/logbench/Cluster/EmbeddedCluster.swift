@@ -9,7 +9,7 @@ import RaftTransport
 
 /// A cluster whose nodes run in this process and communicate over loopback TCP.
 struct EmbeddedCluster: SystemUnderTest {
-  private typealias Node = ReplicatedLog<NoStateMachine>
+  private typealias Node = ReplicatedLog<Bytes>
 
   private let nodes: [Node]
   private let runTasks: [Task<Void, any Error>]
@@ -19,11 +19,11 @@ struct EmbeddedCluster: SystemUnderTest {
     let peers = ports.enumerated().map {
       PeerAddress(id: NodeID($0 + 1), host: "127.0.0.1", port: $1)
     }
-    nodes = try peers.map { peer in
-      let options = ReplicatedLogOptions(
-        id: peer.id, path: "\(path)/node\(peer.id)", peers: peers,
-        logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
-      return try Node(options, machine: NoStateMachine())
+    nodes = peers.map { peer in
+      var configuration = NodeConfiguration(
+        id: peer.id, directory: "\(path)/node\(peer.id)", peers: peers)
+      configuration.logger = Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() }
+      return Node(configuration: configuration)
     }
     runTasks = nodes.map { node in Task { try await node.run() } }
   }
@@ -78,7 +78,7 @@ struct EmbeddedCluster: SystemUnderTest {
   /// happen when the leader changes on a busy host.
   private static func append(_ payload: Bytes, to node: Node) async throws -> Bool {
     do {
-      try await node.append([payload])
+      try await node.append(payload)
       return true
     } catch {
       if error.code == .stopped { throw error }

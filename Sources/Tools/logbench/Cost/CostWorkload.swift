@@ -81,7 +81,7 @@ enum CostWorkload: String, CaseIterable, ExpressibleByArgument {
   private func commit(
     _ entries: Int, clients: Int, _ payload: Bytes, waitsForApply: Bool, _ path: String
   ) throws {
-    let cluster = try DeterministicCluster(in: path) { NoStateMachine() }
+    let cluster = try DeterministicCluster(in: path) { ReplicatedLog(configuration: $0) }
     let (leader, counter) = (try cluster.leader().node, WorkloadCounter(entries))
     for _ in 0..<clients {
       ClosedLoopClient(counter, leader, payload, waitsForApply: waitsForApply).sendNext()
@@ -91,7 +91,9 @@ enum CostWorkload: String, CaseIterable, ExpressibleByArgument {
   }
 
   private func setKeys(_ entries: Int, clients: Int, _ value: [UInt8], _ path: String) throws {
-    let cluster = try DeterministicCluster(in: path) { KeyspaceMachine() }
+    let cluster = try DeterministicCluster(in: path) {
+      ReplicatedStateMachine<KeyspaceMachine>(configuration: $0)
+    }
     let (leader, counter) = (try cluster.leader(), WorkloadCounter(entries))
     let service = ClientService(
       leader.node, on: leader.host, ServerOptions(host: "", port: 0),

@@ -10,24 +10,22 @@ import Synchronization
 /// A three-node cluster that runs on one thread with real files and a simulated clock and network.
 ///
 /// The same workload always executes the same sequence of steps.
-final class DeterministicCluster<Machine: StateMachine> {
-  typealias Node = ReplicatedLog<Machine>
-
+final class DeterministicCluster<Node: ClusterNode> {
   private let world = SimulatedWorld(seed: 1)
   private let nodes: [(node: Node, host: SimulatedHost)]
   /// The simulated time at which a run is considered stuck, in nanoseconds.
   private static var timeLimit: UInt64 { 3600 * 1_000_000_000 }
 
-  init(in path: String, machine: () -> sending Machine) throws {
+  init(in path: String, makeNode: (NodeConfiguration) -> Node) throws {
     let peers = (1...3).map { SimulatedWorld.address(of: $0) }
     nodes = try peers.map { [world] peer in
-      let host = SimulatedHost(peer.id, in: world)
-      let options = ReplicatedLogOptions(
-        id: peer.id, path: "\(path)/node\(peer.id)", peers: peers,
-        logger: Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() })
-      return (try Node(options, machine: machine()) { host }, host)
+      var configuration = NodeConfiguration(
+        id: peer.id, directory: "\(path)/node\(peer.id)", peers: peers)
+      configuration.logger = Logger(label: "logbench") { _ in SwiftLogNoOpLogHandler() }
+      let node = makeNode(configuration)
+      return (node, try node.prepare { SimulatedHost(peer.id, in: world) })
     }
-    for (node, _) in nodes { node.start() }
+    for (node, _) in nodes { try node.start() }
   }
 
   /// Runs the simulation until all requests have completed, calling `betweenSteps` before each
@@ -56,7 +54,7 @@ final class DeterministicCluster<Machine: StateMachine> {
     let found = Mutex<Int?>(nil)
     while world.now < Self.timeLimit {
       for (i, member) in nodes.enumerated() {
-        member.node.withStatus { status in
+        member.node.preparedRuntime.withStatus { status in
           if status?.role == .leader { found.withLock { $0 = i } }
         }
       }
@@ -97,26 +95,27 @@ final class WorkloadCounter: Sendable {
 /// The payload is allocated up front, so that the counts reflect only the cluster's work.
 final class ClosedLoopClient: Sendable {
   private let counter: WorkloadCounter
-  private let node: ReplicatedLog<NoStateMachine>
+  private let runtime: NodeRuntime
   private let payloads: [Bytes]
   /// Whether to wait for the state machine's result rather than only for the commit.
   private let waitsForApply: Bool
 
   init(
-    _ counter: WorkloadCounter, _ node: ReplicatedLog<NoStateMachine>, _ payload: Bytes,
+    _ counter: WorkloadCounter, _ node: ReplicatedLog<Bytes>, _ payload: Bytes,
     waitsForApply: Bool
   ) {
-    (self.counter, self.node, payloads, self.waitsForApply) = (
-      counter, node, [payload], waitsForApply
+    (self.counter, runtime, payloads, self.waitsForApply) = (
+      counter, node.preparedRuntime, [payload], waitsForApply
     )
   }
 
   func sendNext() {
     guard counter.claimRequest() else { return }
     if waitsForApply {
-      node.perform(payloads[0]) { [self] _ in handleCompletion() }
+      let waiter = ProposalWaiter<Void> { [self] _ in handleCompletion() }
+      unsafe runtime.perform(payloads[0], options: ProposalOptions(), for: waiter)
     } else {
-      node.submit(payloads) { [self] _ in handleCompletion() }
+      runtime.submit(payloads, options: ProposalOptions()) { [self] _ in handleCompletion() }
     }
   }
 

@@ -1,0 +1,150 @@
+public import Raft
+
+extension ClusterNode {
+  // MARK: Status
+
+  /// Returns the node's Raft status, or `nil` while it is bootstrapping, joining or recovering.
+  public func status() async throws(ReplicatedLogError) -> Status? {
+    try await request(nil) { (runtime) throws(ReplicatedLogError) in
+      try await runtime.status()
+    }
+  }
+
+  /// This node's view of the leader: the current value, followed by each change.
+  ///
+  ///     for await state in node.leadership { health.isLeader = state.isLeader }
+  public var leadership: LeadershipUpdates { LeadershipUpdates(publisher: leadershipPublisher) }
+
+  /// Returns the log's disk usage, or `nil` while the node is bootstrapping, joining or recovering.
+  public func storage() async throws(ReplicatedLogError) -> StorageStatus? {
+    try await request(nil) { (runtime) throws(ReplicatedLogError) in
+      try await runtime.storage()
+    }
+  }
+
+  // MARK: Membership
+
+  /// Adds a node that becomes a voter once it has caught up. Call this on the leader.
+  ///
+  /// The new node must be running with `NodeConfiguration.join` set to members of this cluster.
+  /// If the node is already a member and `old` is `nil`, only its address is updated.
+  ///
+  /// - Parameters:
+  ///   - id: The ID of the node.
+  ///   - address: Its `HOST:PORT` address.
+  ///   - old: A member to remove at the moment when the new node becomes a voter.
+  /// - Returns: The position of the committed configuration entry. The node may still be catching
+  ///   up.
+  /// - Throws: The errors of `change`. Also `invalidRequest` if the node does not identify itself
+  ///   at its address within five seconds.
+  @discardableResult
+  public func add(
+    _ id: NodeID, at address: String, replacing old: NodeID? = nil
+  ) async throws(ReplicatedLogError) -> LogPosition {
+    try await request("add") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.changeCluster(
+        .add(PeerAddress(id, at: address), as: .joining, replacing: old))
+    }
+  }
+
+  /// Adds a node that receives the log but does not vote until promoted. Call this on the leader.
+  ///
+  /// - Parameters:
+  ///   - id: The ID of the node, which must be running with `NodeConfiguration.join` set.
+  ///   - address: Its `HOST:PORT` address.
+  /// - Returns: The position of the committed configuration entry.
+  /// - Throws: The errors of `add`.
+  @discardableResult
+  public func addLearner(_ id: NodeID, at address: String) async throws(ReplicatedLogError)
+    -> LogPosition
+  {
+    try await request("addLearner") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.changeCluster(
+        .add(PeerAddress(id, at: address), as: .learner, replacing: nil))
+    }
+  }
+
+  /// Makes a learner a voter once it has caught up. Call this on the leader.
+  ///
+  /// - Parameter learner: The ID of the learner.
+  /// - Returns: The position of the committed configuration entry that requests the promotion. The
+  ///   learner may not be a voter yet.
+  /// - Throws: The errors of `change`.
+  @discardableResult
+  public func promote(_ learner: NodeID) async throws(ReplicatedLogError) -> LogPosition {
+    try await request("promote") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.changeCluster(.promote(learner))
+    }
+  }
+
+  /// Removes a member. Call this on the leader, which may remove itself.
+  ///
+  /// Stop the removed node afterwards.
+  ///
+  /// - Parameter member: The ID of the voter or learner to remove.
+  /// - Returns: The position of the committed configuration entry.
+  /// - Throws: The errors of `change`.
+  @discardableResult
+  public func remove(_ member: NodeID) async throws(ReplicatedLogError) -> LogPosition {
+    try await request("remove") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.changeCluster(.remove(member))
+    }
+  }
+
+  /// Changes several members at once. Call this on the leader.
+  ///
+  /// Unlike `add`, this method does not contact new members to verify their identity.
+  ///
+  /// - Parameter change: The change to propose.
+  /// - Returns: The position of the committed configuration entry.
+  /// - Throws: `notLeader` on a follower. `invalidRequest` if the change is invalid or another
+  ///   change is pending. `unknownOutcome` if the node cannot determine whether it was committed.
+  @discardableResult
+  public func change(_ change: MembershipChange) async throws(ReplicatedLogError) -> LogPosition {
+    try await request("change") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.changeCluster(.reconfigure(change))
+    }
+  }
+
+  /// Transfers leadership to another voter and waits until that voter is the leader.
+  ///
+  /// Call this on the leader. See the Raft dissertation, section 3.10.
+  ///
+  /// - Parameter target: The ID of the voter that should become the leader.
+  /// - Throws: `notLeader` on a follower. `invalidRequest` if the target is not another voter.
+  ///   `unknownOutcome` if the target did not take over in time or another node was elected. The
+  ///   target may still take over, and this node may have stepped down.
+  public func transferLeadership(to target: NodeID) async throws(ReplicatedLogError) {
+    try await request("transferLeadership") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.transferLeadership(to: target)
+    }
+  }
+
+  // MARK: Maintenance
+
+  /// Takes a snapshot of this node's state, which allows the log to be compacted. Retained entries
+  /// are kept. The node also takes snapshots automatically; see `NodeOptions.snapshots`.
+  ///
+  /// - Returns: The index of the last entry in the snapshot.
+  /// - Throws: `storage` if the state could not be captured or the snapshot could not be stored.
+  @discardableResult
+  public func takeSnapshot() async throws(ReplicatedLogError) -> LogIndex {
+    try await request("takeSnapshot") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.takeSnapshot()
+    }
+  }
+
+  /// Verifies this node's entire log on disk and repairs corrupt data from its peers.
+  ///
+  /// Returns when all checks and repair attempts have finished. The node also scrubs periodically;
+  /// see `NodeOptions.scrubCycle`.
+  ///
+  /// - Returns: A report of the scrub. Corruption that could not be repaired does not cause an
+  ///   error, so check `ScrubReport.corruptFiles`.
+  @discardableResult
+  public func scrub() async throws(ReplicatedLogError) -> ScrubReport {
+    try await request("scrub") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.scrub()
+    }
+  }
+}

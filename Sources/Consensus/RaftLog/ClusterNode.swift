@@ -1,0 +1,250 @@
+import Raft
+public import ServiceLifecycle
+import Synchronization
+import Tracing
+
+/// One node of a Raft cluster. Create it as a `ReplicatedLog` or a `ReplicatedStateMachine`.
+///
+/// A node takes no threads, files or locks until it runs. Run it for the duration of a closure with
+/// `withRunning`, or add it to a `ServiceGroup` before the services that use it.
+///
+/// Any member that has finished joining accepts writes and reads, and contacts the leader on the
+/// caller's behalf. While there is no leader, requests wait for up to
+/// `NodeConfiguration.requestTimeout` and then fail with `notLeader`. Membership changes and
+/// leadership transfers are not forwarded: on a follower they fail with `notLeader`, and
+/// `ReplicatedLogError.leader` identifies the leader.
+///
+/// Requests throw `ReplicatedLogError`. In addition to the codes that each method lists, a request
+/// fails with `notRunning` if the node is never run, with `stopped` if it has stopped, and with
+/// `cancelled` if its task is cancelled.
+public class ClusterNode: Service, @unchecked Sendable {
+  // The conformance is unchecked only because the class is not final.
+
+  private struct Lifecycle {
+    var hasRun = false
+    var isStopRequested = false
+    var lock: (any DirectoryLock)?
+  }
+
+  /// The configuration with which the node was created.
+  public final let configuration: NodeConfiguration
+  final let leadershipPublisher = LeadershipPublisher()
+  private let applier: Applier
+  /// The executor of a persistent state machine, whose tasks must not make requests.
+  private let executor: BlockingExecutor?
+  private let tracer: (any Tracer)?
+  private let lifecycle = Mutex(Lifecycle())
+  private let runtime = AtomicLazyReference<NodeRuntime>()
+  /// Completed when the runtime exists, or when it is certain that it never will.
+  private let preparation = Promise<Void, Never>()
+  private let termination = Promise<Void, any Error>()
+
+  init(
+    _ configuration: NodeConfiguration, state: any ReplicaState, executor: BlockingExecutor? = nil
+  ) {
+    self.configuration = configuration
+    self.executor = executor
+    applier = Applier(state)
+    tracer = configuration.tracer is NoOpTracer ? nil : configuration.tracer
+  }
+
+  // MARK: Lifecycle
+
+  /// Runs the node until `stop()` is called, its service group shuts down or the task is cancelled.
+  ///
+  /// A node runs only once. When this method returns, the node has released its threads, its port
+  /// and its data directory.
+  ///
+  /// - Throws: `LogError` if the data directory is locked or cannot be opened, or `NodeError` for
+  ///   any other fatal error.
+  public final func run() async throws {
+    try start()
+    try await withTaskCancellationOrGracefulShutdownHandler {
+      try await releaseResources()
+    } onCancelOrGracefulShutdown: { [self] in
+      stop()
+    }
+  }
+
+  /// Runs the node while `body` executes, and then shuts it down gracefully.
+  ///
+  /// If the node fails, `body` is cancelled.
+  ///
+  /// - Parameters:
+  ///   - isolation: The actor on which `body` runs, which is that of the caller.
+  ///   - body: The code that uses the node.
+  /// - Returns: The result of `body`.
+  /// - Throws: The errors of `run()` if the node fails, and otherwise the error of `body`.
+  public final func withRunning<Result>(
+    isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Result
+  ) async throws -> Result {
+    try start()
+    let result = await cancellable(body, isolation: isolation) { [termination] in
+      if case .failure? = await termination.resultUnlessCancelled() { true } else { false }
+    }
+    stop()
+    try await releaseResources()
+    return try result.get()
+  }
+
+  /// Begins a graceful shutdown and returns immediately.
+  ///
+  /// The node transfers leadership if it is the leader, completes pending writes and closes the
+  /// log. `run()` then returns. If the node has not been run yet, `run()` will return at once.
+  public final func stop() {
+    lifecycle.withLock { $0.isStopRequested = true }
+    if let runtime = runtime.load() { runtime.stop() } else { endWithoutRunning(.success(())) }
+  }
+
+  /// Locks the data directory and creates the runtime on a custom host, without starting it.
+  ///
+  /// - Parameters:
+  ///   - directory: Replaces the directory in the configuration.
+  ///   - host: Called once the directory is locked.
+  @discardableResult
+  package final func prepare<Host: NodeHost>(
+    in directory: (any StorageDirectory)? = nil, host: () throws -> Host
+  ) throws -> Host {
+    try lifecycle.withLock { try prepare(&$0, directory, host) }
+  }
+
+  private func prepare<Host: NodeHost>(
+    _ lifecycle: inout Lifecycle, _ custom: (any StorageDirectory)?, _ makeHost: () throws -> Host
+  ) throws -> Host {
+    do {
+      let options = try configuration.validated()
+      let directory = try custom ?? POSIXDirectory(path: options.path, create: true)
+      lifecycle.lock = try LogOpener.lock(
+        directory, options: options.node.engine, isMember: true, seed: .random(in: 0 ... .max))
+      let host = try makeHost()
+      let prepared = NodeRuntime(
+        options, host: host, directory: directory, applier: applier, leadership: leadershipPublisher
+      ) { [termination, leadershipPublisher] error in
+        termination.complete(error.map { .failure($0) } ?? .success(()))
+        leadershipPublisher.finish()
+      }
+      _ = runtime.storeIfNil(prepared)
+      preparation.complete(.success(()))
+      return host
+    } catch {
+      let error = (error as? StorageError).map { LogError($0) } ?? error
+      lifecycle.lock.take()?.release()
+      endWithoutRunning(.failure(error))
+      throw error
+    }
+  }
+
+  /// Starts the node without waiting for it to stop. It uses TCP unless `prepare` was called.
+  package final func start() throws {
+    try lifecycle.withLock { lifecycle in
+      guard !exchange(&lifecycle.hasRun, with: true) else {
+        throw NodeError(
+          code: .alreadyRun,
+          message: "the node has already been run; use one of run(), withRunning and a service "
+            + "group, and create a new instance to restart it")
+      }
+      guard runtime.load() == nil, !lifecycle.isStopRequested else { return }
+      _ = try prepare(&lifecycle, nil) {
+        try TCPHost(
+          logger: configuration.logger, certificates: configuration.certificates,
+          eventLoopGroup: configuration.eventLoopGroup)
+      }
+    }
+    runtime.load()?.start()
+  }
+
+  private func endWithoutRunning(_ result: Result<Void, any Error>) {
+    termination.complete(result)
+    preparation.complete(.success(()))
+    leadershipPublisher.finish()
+  }
+
+  /// Waits until the node has stopped, and throws the reason if it has failed.
+  private func releaseResources() async throws {
+    let result = await termination.result()
+    await runtime.load()?.host.shutdown()
+    lifecycle.withLock { $0.lock.take()?.release() }
+    try result.get()
+  }
+
+  /// The result with which the node stopped, or nil if it has not stopped.
+  package final var outcome: Result<Void, any Error>? { termination.currentResult }
+
+  /// The runtime, for callers that use callbacks instead of tasks. Call `prepare` first.
+  package final var preparedRuntime: NodeRuntime { runtime.load()! }
+
+  // MARK: Requests
+
+  /// Runs a request once the node is running.
+  ///
+  /// - Parameters:
+  ///   - name: The name of the tracing span, without its prefix, or `nil` for no span.
+  ///   - body: Makes the request.
+  @inline(__always) final func request<Value>(
+    _ name: String?, _ body: (NodeRuntime) async throws(ReplicatedLogError) -> Value
+  ) async throws(ReplicatedLogError) -> Value {
+    let span = startSpan(name)
+    defer { span?.end() }
+    do throws(ReplicatedLogError) {
+      if Task.isCancelled { throw .cancelledBeforeStart }
+      if let executor, executor.isCurrent { throw Self.reentrantRequest }
+      let runtime =
+        if let running = runtime.load() { running } else { try await waitUntilRunning() }
+      return try await body(runtime)
+    } catch {
+      let error = await addingCause(to: error)
+      span?.attributes["error.type"] = error.code.description
+      span?.setStatus(SpanStatus(code: .error))
+      span?.recordError(error)
+      throw error
+    }
+  }
+
+  private func startSpan(_ name: String?) -> (any Tracing.Span)? {
+    guard let tracer, let name else { return nil }
+    let span = tracer.startSpan("raftlog.\(name)", ofKind: .client)
+    span.attributes["raftlog.node"] = "\(configuration.id)"
+    return span
+  }
+
+  private static let reentrantRequest = ReplicatedLogError(
+    .invalidRequest,
+    "the state machine cannot wait for its own node, because the node is waiting for the state "
+      + "machine; make the request from a leader service")
+
+  /// Waits for `run()`. A service group starts its services concurrently, so a request may be first.
+  private func waitUntilRunning() async throws(ReplicatedLogError) -> NodeRuntime {
+    let timeout = configuration.clampedTimeout
+    await withTaskGroup { [preparation] group in
+      group.addTask { _ = await preparation.resultUnlessCancelled() }
+      group.addTask { try? await Task.sleep(for: timeout) }
+      await group.next()
+      group.cancelAll()
+    }
+    if Task.isCancelled { throw .cancelledBeforeStart }
+    if let runtime = runtime.load() { return runtime }
+    if outcome != nil { throw .stopped }
+    throw ReplicatedLogError(
+      .notRunning,
+      "the node was not run within \(timeout); make requests inside withRunning, or call run() or "
+        + "add the node to a service group")
+  }
+
+  /// Replaces a `stopped` error with one that names the failure of the node, if it has failed.
+  final func addingCause(to error: ReplicatedLogError) async -> ReplicatedLogError {
+    // Pending requests fail just before the node records its outcome.
+    guard error.code == .stopped,
+      case .failure(let cause)? = await termination.resultUnlessCancelled()
+    else { return error }
+    return .nodeFailed(cause)
+  }
+
+  /// Appends encoded entries atomically, and returns the index of the last one once committed.
+  package final func append(payloads: [Bytes], options: ProposalOptions)
+    async throws(ReplicatedLogError) -> LogIndex
+  {
+    try await request("append") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.enqueue(payloads, options: options).sharedValue().index
+    }
+  }
+}

@@ -1,0 +1,19 @@
+// Reports the failures of a codec as `ReplicatedLogError`.
+extension LogCodec {
+  func payload(for value: Value) throws(ReplicatedLogError) -> Bytes {
+    do {
+      return try encode(value)
+    } catch {
+      throw ReplicatedLogError(.codec, "cannot encode \(Value.self): \(error)")
+    }
+  }
+
+  func value(of payload: Bytes, at index: LogIndex) throws(ReplicatedLogError) -> Value {
+    do {
+      return try decode(payload)
+    } catch {
+      throw ReplicatedLogError(
+        .codec, "cannot decode entry \(index) as \(Value.self): \(error)", index: index)
+    }
+  }
+}

@@ -1,0 +1,102 @@
+import ServiceLifecycle
+
+/// The position of a finite or following read in a replicated log.
+struct LogCursor: Sendable {
+  private let node: ClusterNode
+  private let start: ReadPosition
+  private let consistency: ReadConsistency
+  private let isFollowing: Bool
+  /// The first index of the next page, or `nil` until `start` has been resolved.
+  private var nextIndex: LogIndex?
+  /// The index at which a finite read ends, or `nil` until `start` has been resolved.
+  private var lastIndex: LogIndex?
+  private var page: ArraySlice<Entry> = []
+  private var hasDelivered = false
+
+  init(
+    _ node: ClusterNode, from start: ReadPosition, consistency: ReadConsistency, isFollowing: Bool
+  ) {
+    self.node = node
+    self.start = start == .afterSnapshot ? .earliest : start
+    self.consistency = consistency
+    self.isFollowing = isFollowing
+  }
+
+  mutating func next() async throws(ReplicatedLogError) -> Entry? {
+    while true {
+      if isFollowing, Task.isShuttingDownGracefully { return nil }
+      if Task.isCancelled { throw .cancelledBeforeStart }
+      if let entry = page.popFirst() {
+        hasDelivered = true
+        return entry
+      }
+      if let nextIndex, let lastIndex, nextIndex > lastIndex { return nil }
+      page = []
+      if !isFollowing {
+        try await advance()
+      } else if try await !advanceUnlessShuttingDown() {
+        return nil
+      }
+    }
+  }
+
+  /// Returns `false` if the node or the calling service shuts down gracefully.
+  private mutating func advanceUnlessShuttingDown() async throws(ReplicatedLogError) -> Bool {
+    do {
+      self = try await cancelWhenGracefulShutdown { [self] in
+        var cursor = self
+        try await cursor.advance()
+        return cursor
+      }
+    } catch {
+      if Task.isShuttingDownGracefully { return false }
+      let error = error as? ReplicatedLogError ?? .cancelledBeforeStart
+      if error.code == .stopped, case .success? = node.outcome { return false }
+      // A following read has no timeout.
+      guard error.code == .notLeader else { throw error }
+      try? await node.preparedRuntime.waitForRetry()
+    }
+    return true
+  }
+
+  /// Resolves the starting position, or reads the next page.
+  private mutating func advance() async throws(ReplicatedLogError) {
+    guard let index = nextIndex else { return try await resolveStart() }
+    do {
+      let read = try await node.request(nil) { [lastIndex] (runtime) throws(ReplicatedLogError) in
+        try await runtime.committedPage(from: index, through: lastIndex)
+      }
+      (page, nextIndex) = (read.entries[...], read.next)
+    } catch {
+      guard let firstOnDisk = error.firstIndex else { throw error }
+      let first = max(firstOnDisk, try await node.retentionState(nil, .local).startIndex)
+      guard start == .earliest, !hasDelivered else { throw .compacted(index, firstIndex: first) }
+      try await resolveStart()
+      nextIndex = max(first, nextIndex ?? 0)
+    }
+  }
+
+  private mutating func resolveStart() async throws(ReplicatedLogError) {
+    let state = try await node.retentionState(isFollowing ? "follow" : "read", consistency)
+    let index =
+      switch start {
+      case .earliest, .afterSnapshot: state.startIndex
+      case .latest: state.lastIndex + 1
+      case .index(let index): max(index, 1)
+      }
+    guard index >= state.startIndex else { throw .compacted(index, firstIndex: state.startIndex) }
+    nextIndex = index
+    if !isFollowing { lastIndex = state.lastIndex }
+  }
+}
+
+extension ClusterNode {
+  /// Reads the state of a node that is a `ReplicatedLog`.
+  func retentionState(_ span: String?, _ consistency: ReadConsistency)
+    async throws(ReplicatedLogError) -> RetentionState
+  {
+    try await request(span) { (runtime) throws(ReplicatedLogError) in
+      try await runtime.appliedState(consistency).retention!
+    }
+  }
+}

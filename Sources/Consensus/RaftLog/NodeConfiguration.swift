@@ -1,0 +1,117 @@
+public import CoreMetrics
+public import Logging
+public import NIOCore
+public import Tracing
+
+/// The identity, data directory, peers and tuning options of a node.
+///
+/// A single node needs no address:
+///
+///     NodeConfiguration(directory: "data")
+///
+/// To bootstrap a cluster, start every initial member with the same `members`:
+///
+///     NodeConfiguration(
+///       id: 1, directory: "data",
+///       members: [1: "10.0.0.1:7001", 2: "10.0.0.2:7001", 3: "10.0.0.3:7001"])
+///
+/// To add a node to an existing cluster, list only that node in `members`, and set `join`.
+///
+/// The configuration is validated when the node runs.
+public struct NodeConfiguration: Sendable {
+  /// The ID of this node. It must be nonzero, unique in the cluster and the same on every restart.
+  public var id: NodeID
+  /// The path of the node's data directory, which is created if it does not exist. Keep other
+  /// files, such as a database, outside of it.
+  public var directory: String
+  /// The `HOST:PORT` address of each initial member. This node listens on the address for `id`.
+  ///
+  /// After bootstrap, the log determines the membership, and these are just additional addresses at
+  /// which to try the other members. If it is empty, the node runs alone and does not listen.
+  public var members: [NodeID: String]
+  /// The `HOST:PORT` addresses of members of an existing cluster to join.
+  ///
+  /// A joining node becomes a member when `ClusterNode.add` is called on the leader. This option
+  /// has no effect once the data directory belongs to a cluster.
+  public var join: [String]
+  /// How long a request waits for the node to run and for a leader. The default is 10 seconds.
+  ///
+  /// The wait covers startup, elections and leadership transfers. It does not limit the time that
+  /// a leader takes to commit a request that it has accepted; cancel the task for that.
+  public var requestTimeout = Duration.seconds(10)
+  /// The options for Raft, storage, snapshots and scrubbing.
+  public var options = NodeOptions()
+  /// The certificates for mutual TLS between the nodes, or `nil` for unencrypted connections.
+  public var certificates: Certificates?
+  /// The `NIOPosix` group on which to run, or `nil` for a thread of the node's own.
+  ///
+  /// The node uses one loop of the group and never blocks it. Shut the group down only after the
+  /// node has stopped. Disk I/O and the state machine always have their own threads.
+  public var eventLoopGroup: (any EventLoopGroup)?
+  /// The logger for events such as role changes, connection failures and repairs.
+  public var logger = Logger(label: "raftlog")
+  /// The swift-metrics backend that receives the node's metrics, whose names start with `raftlog.`.
+  public var metrics: any MetricsFactory = MetricsSystem.factory
+  /// The swift-distributed-tracing backend that receives a span for each request.
+  public var tracer: any Tracer = InstrumentationSystem.tracer
+
+  /// Creates a configuration with the default options and the global logging, metrics and tracing
+  /// backends. See the properties for the meaning of the parameters.
+  public init(
+    id: NodeID = 1, directory: String, members: [NodeID: String] = [:], join: [String] = []
+  ) {
+    self.id = id
+    self.directory = directory
+    self.members = members
+    self.join = join
+  }
+
+  /// Creates a configuration from addresses that have distinct IDs.
+  package init(id: NodeID, directory: String, peers: [PeerAddress]) {
+    self.init(id: id, directory: directory)
+    for peer in peers { members[peer.id] = peer.address }
+  }
+
+  /// `requestTimeout`, limited to a range in which clock arithmetic cannot overflow.
+  var clampedTimeout: Duration { min(max(requestTimeout, .zero), .seconds(Int32.max)) }
+
+  func validated() throws(NodeError) -> ReplicatedLogOptions {
+    func invalid(_ message: String) -> NodeError {
+      NodeError(code: .invalidOptions, message: message)
+    }
+    guard id > 0 else { throw invalid("the node ID is 0; use IDs from 1") }
+    guard !directory.isEmpty else { throw invalid("the path of the data directory is empty") }
+    guard members[id] != nil || members.isEmpty && join.isEmpty else {
+      throw invalid("the members do not include this node (ID \(id)); add its address")
+    }
+    var result = ReplicatedLogOptions(
+      id: id, path: directory, peers: [], logger: logger, metrics: metrics)
+    do {
+      result.peers = try members.sorted { $0.key < $1.key }.map {
+        try PeerAddress($0.key, at: $0.value)
+      }
+      result.join = try join.map { try PeerAddress(id, at: $0) }
+      try options.raft.validate()
+      try options.engine.validate()
+    } catch {
+      throw invalid("\(error)")
+    }
+    result.node = options
+    result.leaderTimeout = clampedTimeout
+    return result
+  }
+}
+
+extension PeerAddress {
+  init(_ id: NodeID, at address: String) throws(ReplicatedLogError) {
+    guard id > 0 else {
+      throw ReplicatedLogError(.invalidRequest, "a node ID is 0; use IDs from 1")
+    }
+    guard let parsed = PeerAddress("\(id)=\(address)") else {
+      throw ReplicatedLogError(
+        .invalidRequest, "invalid address \"\(address)\"; use HOST:PORT with a port from 1 to 65535"
+      )
+    }
+    self = parsed
+  }
+}

@@ -1,0 +1,218 @@
+/// One replica of a state machine to which a Raft cluster applies the same commands on every node.
+///
+///     let counter = ReplicatedStateMachine(Counter(), codec: .json, configuration: configuration)
+///     try await counter.withRunning {
+///       let value = try await counter.perform(5)
+///       let same = try await counter.read { $0.value }
+///     }
+///
+/// `Machine` is a `StateMachine` or a `PersistentStateMachine`. See `ClusterNode` for the
+/// lifecycle, membership changes and the errors that all requests share.
+public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: ClusterNode,
+  @unchecked Sendable
+{
+  private let codec: LogCodec<Machine.Command>
+
+  /// Creates a node for state in memory. It has no effect until it is run.
+  ///
+  /// - Parameters:
+  ///   - machine: The initial state, which must be the same on every node and on every start.
+  ///   - codec: Serializes commands and outputs, for example `.json`.
+  ///   - configuration: The node's identity, data directory and peers.
+  public init(
+    _ machine: sending Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
+    configuration: NodeConfiguration
+  ) where Machine: StateMachine {
+    self.codec = codec.command
+    super.init(configuration, state: InMemoryReplica(machine, codec: codec))
+  }
+
+  /// Creates a node for state in a database. It has no effect until it is run.
+  ///
+  /// - Parameters:
+  ///   - machine: The state machine, whose database is empty or was last used by this node.
+  ///   - codec: Serializes commands and outputs, for example `.json`.
+  ///   - configuration: The node's identity, data directory and peers.
+  public init(
+    _ machine: Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
+    configuration: NodeConfiguration
+  ) where Machine: PersistentStateMachine {
+    self.codec = codec.command
+    let executor = BlockingExecutor()
+    super.init(
+      configuration, state: PersistentReplica(machine, codec: codec, executor: executor),
+      executor: executor)
+  }
+
+  // MARK: Commands
+
+  /// Appends a command and waits until this node's state machine has applied it.
+  ///
+  /// With an idempotency key, the command is applied at most once, however often and on whichever
+  /// node it is submitted, and each call returns the original output. The node then retries by
+  /// itself after a change of leader, for about `NodeConfiguration.requestTimeout`.
+  ///
+  /// The cluster remembers the 100,000 most recent keys, regardless of their age. It caches the
+  /// most recent 16 MiB of their outputs, except for outputs larger than 1 MiB.
+  ///
+  /// - Parameters:
+  ///   - command: The command to apply.
+  ///   - idempotencyKey: A unique name for the request, of 1 to 255 bytes of UTF-8. Commands with
+  ///     the same key are treated as the same command, even if they differ.
+  ///   - fence: If set, the command is rejected unless this is the current term.
+  /// - Returns: The state machine's output.
+  /// - Throws: `unknownOutcome` if the node cannot determine whether the command was committed.
+  ///   `unknownOutput` if it was committed, but its output is not available. `notLeader`,
+  ///   `overloaded`, `fenced`, `tooLarge`, `codec`, `invalidRequest` or `storage` if it was
+  ///   rejected.
+  @discardableResult
+  public func perform(
+    _ command: Machine.Command, idempotencyKey: String? = nil, fence: Term? = nil
+  ) async throws(ReplicatedLogError) -> Machine.Output {
+    try await request("perform") { (runtime) throws(ReplicatedLogError) in
+      let payload = try payload(for: command, key: idempotencyKey)
+      let deadline = idempotencyKey == nil ? nil : runtime.host.now + runtime.leaderTimeout
+      // The rejection of a retry says nothing about an earlier attempt, so report that attempt.
+      var uncertain: ReplicatedLogError?
+      while true {
+        do throws(ReplicatedLogError) {
+          if uncertain != nil { try await runtime.waitForRetry() }
+          return try await Promise.awaiting { reply in
+            perform(payload: payload, fence: fence) { reply.complete($0) }
+          }
+        } catch {
+          guard error.code != .cancelled, !error.isOutputEvicted else { throw error }
+          guard error.mayHaveTakenEffect else { throw uncertain ?? error }
+          guard let deadline, runtime.host.now < deadline else { throw error }
+          uncertain = error
+        }
+      }
+    }
+  }
+
+  private func payload(for command: Machine.Command, key: String?) throws(ReplicatedLogError)
+    -> Bytes
+  {
+    if let count = key?.utf8.count, !(1...CommandEnvelope.keyBytesMax).contains(count) {
+      throw ReplicatedLogError(
+        .invalidRequest,
+        "the idempotency key has \(count) bytes; use 1 to \(CommandEnvelope.keyBytesMax) bytes")
+    }
+    let encoded = try codec.payload(for: command)
+    do {
+      // Once it is committed, a command that cannot be decoded would halt every node.
+      _ = try codec.decode(encoded)
+    } catch {
+      throw ReplicatedLogError(
+        .codec, "the codec cannot decode the command that it encoded: \(error)")
+    }
+    return CommandEnvelope(key: key.map { Bytes($0) } ?? Bytes(), command: encoded).encoded
+  }
+
+  /// Returns a command that the state machine retains; see `StateMachine.firstRetainedIndex`.
+  ///
+  /// - Parameters:
+  ///   - index: The index with which the command was applied.
+  ///   - consistency: Use `local` if the index was read from this node.
+  /// - Throws: `compacted` if the command is not retained, `invalidRequest` if there is no command
+  ///   at this index, or the errors of `read`.
+  public func command(
+    at index: LogIndex, consistency: ReadConsistency = .linearizable
+  ) async throws(ReplicatedLogError) -> Machine.Command {
+    try await request("command") { (runtime) throws(ReplicatedLogError) in
+      let state = try await runtime.appliedState(consistency)
+      let first = min(state.firstRetained ?? .max, state.index + 1)
+      guard index >= first else { throw .compacted(index, firstIndex: first) }
+      guard index <= state.index,
+        let entry = try await runtime.committedPage(from: index, through: index).entries.first
+      else {
+        throw ReplicatedLogError(
+          .invalidRequest, "entry \(index) is not an applied command (applied index \(state.index))"
+        )
+      }
+      return try codec.value(of: CommandEnvelope(decoding: entry.payload).command, at: index)
+    }
+  }
+
+  // MARK: Reads
+
+  /// Reads the state in memory.
+  ///
+  /// - Parameters:
+  ///   - consistency: How recent the state must be.
+  ///   - body: Extracts a value from the state. No commands are applied until it returns, so use
+  ///     `readCopy` if it takes long.
+  /// - Returns: The result of `body`.
+  /// - Throws: The error of `body`. `ReplicatedLogError` with `notLeader` if no leader confirmed
+  ///   the read in time, or with `overloaded` if too many reads are pending.
+  public func read<Value: Sendable>(
+    consistency: ReadConsistency = .linearizable,
+    _ body: @escaping @Sendable (Machine) throws -> Value
+  ) async throws -> Value where Machine: StateMachine {
+    try await withMachine(consistency) { machine in Result { try body(machine) } }.get()
+  }
+
+  /// Reads a copy of the state in the calling task, while the node continues to apply commands.
+  ///
+  /// The state machine must have value semantics. The first command that modifies a copy-on-write
+  /// collection during the read copies that collection, so use `read` for short reads.
+  ///
+  /// - Throws: The errors of `read`.
+  public func readCopy<Value>(
+    consistency: ReadConsistency = .linearizable, _ body: (Machine) async throws -> Value
+  ) async throws -> Value where Machine: StateMachine & Sendable {
+    try await body(withMachine(consistency) { $0 })
+  }
+
+  /// Reads the database in the calling task, while the node continues to apply commands.
+  ///
+  /// - Parameters:
+  ///   - consistency: How recent the state must be.
+  ///   - body: Queries the database. Use one read transaction if several queries must agree.
+  /// - Returns: The result of `body`.
+  /// - Throws: The error of `body`. `ReplicatedLogError` with `notLeader` if no leader confirmed
+  ///   the read in time, or with `overloaded` if too many reads are pending.
+  public func read<Value>(
+    consistency: ReadConsistency = .linearizable, _ body: (Machine) async throws -> Value
+  ) async throws -> Value where Machine: PersistentStateMachine {
+    try await body(withMachine(consistency) { $0 })
+  }
+
+  /// Calls `body` on the state machine's lane once the state is recent enough.
+  private func withMachine<Value: Sendable>(
+    _ consistency: ReadConsistency, _ body: @escaping @Sendable (Machine) -> Value
+  ) async throws(ReplicatedLogError) -> Value {
+    try await request("read") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.waitingForLeader(isForwarded: true) { reply in
+        unsafe runtime.read(ReadWaiter<Machine> { reply.complete($0.map(body)) }, consistency)
+      }
+    }
+  }
+
+  // MARK: Callbacks
+
+  // These methods require `prepare`. Each calls its closure once, on an unspecified thread.
+
+  /// Performs an encoded command.
+  package func perform(
+    payload: Bytes, fence: Term? = nil,
+    _ reply: consuming @escaping @Sendable (Result<Machine.Output, ReplicatedLogError>) -> Void
+  ) {
+    unsafe preparedRuntime.perform(
+      payload, options: ProposalOptions(fence: fence), for: ProposalWaiter(reply))
+  }
+
+  /// Makes one attempt at a linearizable read, without waiting for a leader.
+  package func attemptRead(
+    _ body: @escaping @Sendable (Result<Machine, ReplicatedLogError>) -> Void
+  ) {
+    unsafe preparedRuntime.read(ReadWaiter(body))
+  }
+
+  /// Reads this node's current state, even if it has not replayed its log yet.
+  package func readImmediately(
+    _ body: @escaping @Sendable (Result<Machine, ReplicatedLogError>) -> Void
+  ) {
+    unsafe preparedRuntime.readLocally(ReadWaiter(body))
+  }
+}
