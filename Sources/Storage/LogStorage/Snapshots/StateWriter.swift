@@ -1,6 +1,7 @@
 public import LogBuffers
 import LogFormat
-package import LogRecovery
+import LogIO
+import SystemPackage
 
 /// A closure that serializes a captured state into a snapshot.
 ///
@@ -28,25 +29,68 @@ public struct StateWriter: ~Copyable {
   /// - Parameter bytes: The bytes to write, of any length.
   /// - Throws: If the snapshot cannot be written, for example because the disk is full or the node
   ///   is stopping. Let the error propagate out of the `StateCapture`.
-  public mutating func write(_ bytes: Bytes) throws {
-    var rest = bytes
-    while !rest.isEmpty {
-      let count = min(rest.count, SnapshotEncoder.blockBytes - block.count)
-      block.bytes(rest[0..<count].span)
-      rest = rest[count..<rest.count]
+  public mutating func write(_ bytes: some Sequence<UInt8>) throws {
+    let written: Void? = try bytes.withContiguousStorageIfAvailable {
+      try unsafe write(span: $0.span.bytes)
+    }
+    guard written == nil else { return }
+    for byte in bytes {
+      block.u8(byte)
       if block.count == SnapshotEncoder.blockBytes { try flush() }
     }
   }
 
   /// Appends a record with a 32-bit length prefix. Read it back with `StateReader.readRecord()`.
   ///
-  /// - Parameter record: The contents of the record, which must be smaller than 4 GiB.
-  /// - Throws: If the snapshot cannot be written.
-  public mutating func write(record: Bytes) throws {
+  /// - Parameter record: The contents of the record.
+  /// - Throws: `StateError` if the record has 4 GiB or more. Another error if the snapshot cannot
+  ///   be written.
+  public mutating func write(record: some Sequence<UInt8>) throws {
+    // Reject an oversized collection before copying it.
+    _ = try Self.recordLength(record.underestimatedCount)
+    let bytes = Bytes(record)
     var lengthPrefix = ByteWriter(capacity: 4)
-    lengthPrefix.u32(UInt32(record.count))
-    try write(lengthPrefix.finish())
-    try write(record)
+    lengthPrefix.u32(try Self.recordLength(bytes.count))
+    try write(span: lengthPrefix.span)
+    try write(span: bytes.span)
+  }
+
+  /// Streams a file into the snapshot, without recording its length. Write it last, and read it
+  /// back with `StateReader.copyRemaining(toFile:)`.
+  ///
+  /// - Parameter path: The path of a file that does not change during the call, such as a backup of
+  ///   a database.
+  /// - Throws: `StorageError` if the file cannot be read. Another error if the snapshot cannot be
+  ///   written.
+  public mutating func write(contentsOfFile path: String) throws {
+    let file = try StorageError.wrapping(.open, path) {
+      try FileDescriptor.open(FilePath(path), .readOnly, options: .closeOnExec)
+    }
+    defer { try? file.close() }
+    var buffer = [UInt8](repeating: 0, count: SnapshotEncoder.blockBytes)
+    while true {
+      let count = try StorageError.wrapping(.read, path) {
+        try unsafe buffer.withUnsafeMutableBytes { try unsafe file.read(into: $0) }
+      }
+      if count == 0 { return }
+      try write(buffer[..<count])
+    }
+  }
+
+  private static func recordLength(_ count: Int) throws -> UInt32 {
+    if let length = UInt32(exactly: count) { return length }
+    throw StateError(
+      description: "a record of \(count) bytes is too large; split it into records below 4 GiB")
+  }
+
+  private mutating func write(span: RawSpan) throws {
+    var offset = 0
+    while offset < span.byteCount {
+      let count = min(span.byteCount - offset, SnapshotEncoder.blockBytes - block.count)
+      block.bytes(span.extracting(offset..<offset + count))
+      offset += count
+      if block.count == SnapshotEncoder.blockBytes { try flush() }
+    }
   }
 
   package mutating func flush() throws {
@@ -73,88 +117,15 @@ public struct StateWriter: ~Copyable {
   }
 }
 
-/// Streams a state machine's state out of a snapshot, in the order in which it was written.
-///
-/// The reader loads and verifies one block at a time. It throws an error rather than return corrupt
-/// data.
-///
-///     mutating func restore(_ state: inout StateReader) throws {
-///       items = []
-///       while let item = try state.readRecord() { items.append(item) }
-///     }
-public struct StateReader {
-  private var nextBlock: () throws -> Bytes?
-  /// The unread part of the current block.
-  private var block = Bytes()
-  /// The number of bytes that have not been read yet.
-  public private(set) var remaining: Int
-
-  /// Creates a reader for a state in memory, such as the result of `StateWriter.bytes(of:)`.
-  public init(_ state: Bytes) {
-    block = state
-    remaining = state.count
-    nextBlock = { nil }
-  }
-
-  package init(_ state: SnapshotStateReader) {
-    var state = state
-    remaining = state.remaining
-    nextBlock = { try state.next() }
-  }
-
-  /// Reads exactly `count` bytes.
-  ///
-  /// - Throws: `StateError` if `count` is negative or exceeds `remaining`. Another error if the
-  ///   snapshot is unreadable or corrupt.
-  public mutating func read(_ count: Int) throws -> Bytes {
-    guard count >= 0, count <= remaining else {
-      throw StateError(
-        description: "cannot read \(count) bytes of snapshot state: \(remaining) bytes remain")
+extension StorageError {
+  /// Calls `body`, and adds the operation and the path to any `Errno` that it throws.
+  static func wrapping<Value>(
+    _ operation: Operation, _ path: String, _ body: () throws -> Value
+  ) throws -> Value {
+    do {
+      return try body()
+    } catch let errno as Errno {
+      throw StorageError(operation, path: path, errno: errno)
     }
-    remaining -= count
-    if count <= block.count { return consumeBuffered(count) }
-    // Grow the buffer as data arrives, so that a corrupt length cannot cause a huge allocation.
-    var writer = ByteWriter(capacity: block.count)
-    while writer.count < count {
-      if block.isEmpty {
-        guard let next = try nextBlock() else {
-          throw StateError(
-            description: "the snapshot state is truncated: \(count - writer.count) bytes missing")
-        }
-        block = next
-      }
-      writer.bytes(consumeBuffered(min(count - writer.count, block.count)).span)
-    }
-    return writer.finish()
   }
-
-  private mutating func consumeBuffered(_ count: Int) -> Bytes {
-    defer { block = block[count..<block.count] }
-    return block[0..<count]
-  }
-
-  /// Reads a record that `StateWriter.write(record:)` wrote.
-  ///
-  /// - Returns: The contents of the record, or `nil` at the end of the state.
-  /// - Throws: `StateError` if the record is incomplete. Another error if the snapshot is
-  ///   unreadable or corrupt.
-  public mutating func readRecord() throws -> Bytes? {
-    guard remaining > 0 else { return nil }
-    let lengthPrefix = try read(4)
-    var reader = ByteReader(lengthPrefix.span)
-    return try read(Int(try reader.u32()))
-  }
-
-  /// Reads all remaining bytes into memory.
-  ///
-  /// - Throws: If the snapshot is unreadable or corrupt.
-  public mutating func readAll() throws -> Bytes { try read(remaining) }
-}
-
-/// The state in a snapshot does not have the length or format that the state machine expects.
-public struct StateError: Error, Hashable, Sendable, CustomStringConvertible {
-  /// A human-readable explanation.
-  public let description: String
-
-  package init(description: String) { self.description = description }
 }
