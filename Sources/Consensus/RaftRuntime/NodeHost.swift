@@ -39,7 +39,7 @@ package protocol NodeHost: AnyObject, Sendable {
   /// - Returns: False if the host has shut down, in which case the work never runs.
   @discardableResult
   func execute(_ work: @escaping @Sendable () -> Void) -> Bool
-  /// Schedules work to run on the event loop when `now` reaches `time`.
+  /// Schedules work to run on the event loop when `now` reaches `time`. Call this on the event loop.
   func execute(at time: Duration, _ work: @escaping @Sendable () -> Void)
   /// Submits work to a lane.
   ///
@@ -50,6 +50,9 @@ package protocol NodeHost: AnyObject, Sendable {
   func sleep(_ time: Duration)
   /// Stops accepting work and waits for the submitted work to finish.
   func shutdown() async
+  /// Registers a handler that runs on the event loop if the loop's owner shuts it down before
+  /// `shutdown` is called. Call this on the event loop.
+  func onLoopExit(_ handler: @escaping @Sendable () -> Void)
 
   // MARK: Networking (event loop only)
 
@@ -70,6 +73,11 @@ package protocol NodeHost: AnyObject, Sendable {
   func announce()
   /// Closes all outbound connections and stops listening.
   func closeAll()
+}
+
+extension NodeHost {
+  /// Does nothing, which is correct for a host that owns its event loop.
+  package func onLoopExit(_ handler: @escaping @Sendable () -> Void) {}
 }
 
 /// The callbacks from the transport to a node. They run on the node's event loop.

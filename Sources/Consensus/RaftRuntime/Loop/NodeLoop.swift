@@ -71,6 +71,10 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     }
     stage = .starting(startup)
     peers.attach(to: self)
+    host.onLoopExit { [self] in
+      let message = "the event loop group was shut down while the node ran; stop the node first"
+      finish(NodeError(code: .halted, message: message))
+    }
     startup.begin()
   }
 

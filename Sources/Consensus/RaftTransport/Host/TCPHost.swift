@@ -14,7 +14,10 @@ import SystemPackage
 /// The sockets share the node's event loop, so a message is decoded and processed, and its reply is
 /// sent, without switching threads.
 package final class TCPHost: NodeHost, @unchecked Sendable {
-  private let group: MultiThreadedEventLoopGroup
+  /// The host's own group, or nil if it runs on the application's group.
+  private let group: MultiThreadedEventLoopGroup?
+  /// Nil if the host has its own group.
+  private let shared: SharedEventLoop?
   /// The node's event loop. A server can share it to avoid thread switches.
   package let loop: any EventLoop
   private let workers: [HostLane: Worker]
@@ -40,14 +43,20 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   /// directly in an array.
   private struct WorkItem { let work: @Sendable () -> Void }
 
-  /// Starts one thread for the event loop and one for each lane.
+  /// Starts one thread for each lane, and one for the event loop unless a group is given.
   ///
   /// - Parameters:
   ///   - logger: Receives connection events and rejections.
   ///   - certificates: The certificates for TLS with peers and clients, or nil for plaintext.
-  /// - Throws: `NodeError` if the certificates are invalid or a lane's thread cannot be started.
-  package init(logger: Logger, certificates: Certificates? = nil) throws {
+  ///   - eventLoopGroup: The application's group. The host uses one of its loops and never shuts it
+  ///     down.
+  /// - Throws: `NodeError` if the certificates or the group cannot be used, or if a lane's thread
+  ///   cannot be started.
+  package init(
+    logger: Logger, certificates: Certificates? = nil, eventLoopGroup: (any EventLoopGroup)? = nil
+  ) throws {
     tls = try certificates.map { try $0.loadTLS() }
+    shared = try eventLoopGroup.map { try SharedEventLoop(in: $0) }
     var workers: [HostLane: Worker] = [:]
     do throws(Errno) {
       for lane in HostLane.allCases { workers[lane] = try Worker() }
@@ -57,9 +66,13 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     }
     self.workers = workers
     self.logger = logger
-    // Create the group last, because throwing after this point would leak its thread.
-    group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
-    loop = group.next()
+    if let shared {
+      (group, loop) = (nil, shared.loop)
+    } else {
+      // Create the group last, because throwing after this point would leak its thread.
+      let group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
+      (self.group, loop) = (group, group.next())
+    }
   }
 
   package var now: Duration { BootClock.now }
@@ -90,8 +103,21 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   package func execute(at time: Duration, _ work: @escaping @Sendable () -> Void) {
     let (seconds, attoseconds) = max(time - now, .zero).components
-    loop.scheduleTask(
-      in: .nanoseconds(seconds * 1_000_000_000 + attoseconds / 1_000_000_000), work)
+    let deadline =
+      NIODeadline.now() + .nanoseconds(seconds * 1_000_000_000 + attoseconds / 1_000_000_000)
+    if let shared {
+      shared.schedule(at: deadline, work)
+    } else {
+      loop.scheduleTask(deadline: deadline, work)
+    }
+  }
+
+  package func onLoopExit(_ handler: @escaping @Sendable () -> Void) {
+    shared?.onExit { [self] in
+      isShutDown.withLock { $0 = true }
+      runPendingWork()
+      handler()
+    }
   }
 
   @discardableResult
@@ -104,9 +130,9 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package func shutdown() async {
     isShutDown.withLock { $0 = true }
     // Drain the event loop first, because its remaining tasks may submit work to the lanes.
-    try? await loop.submit {}.get()
+    if let shared { await shared.close() } else { try? await loop.submit {}.get() }
     for lane in HostLane.allCases { await workers[lane]!.shutdown() }
-    try? await group.shutdownGracefully()
+    try? await group?.shutdownGracefully()
   }
 
   // MARK: Peers
@@ -114,7 +140,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate) {
     self.delegate = delegate
     PeerListener(logger: logger, delegate: delegate, tls: tls).listen(
-      on: localAddress, loop: loop
+      on: localAddress, loop: loop, shared: shared
     )
     .whenComplete { [self] result in
       switch result {
@@ -131,8 +157,10 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     guard !isNetworkClosed, let delegate, let peer = addresses.first?.id else { return }
     if let link = links.first(where: { $0.peer == peer }) { return link.updateAddresses(addresses) }
     let link = PeerLink(addresses, loop: loop, logger: logger, delegate: delegate) {
-      [loop, tls] address, initializer in
-      address.dial(on: loop, tls, initializer)
+      [loop, tls, shared] address, initializer in
+      address.dial(on: loop, tls) { channel in
+        loop.makeCompletedFuture { try shared?.register(channel) }.flatMap { initializer(channel) }
+      }
     }
     links.append(link)
     if listener != nil { link.connect() }

@@ -47,12 +47,15 @@ package final class PeerListener: @unchecked Sendable {
     self.connectionsMax = connectionsMax
   }
 
-  func listen(on address: PeerAddress, loop: any EventLoop) -> EventLoopFuture<any Channel> {
+  func listen(on address: PeerAddress, loop: any EventLoop, shared: SharedEventLoop?)
+    -> EventLoopFuture<any Channel>
+  {
     ServerBootstrap(group: loop, childGroup: loop)
       .serverChannelOption(.backlog, value: Self.backlog)
       .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
       .serverChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture {
+          try shared?.register(channel)
           try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
         }
       }
@@ -66,7 +69,10 @@ package final class PeerListener: @unchecked Sendable {
       .childChannelOption(TCPKeepalive.idle, value: TCPKeepalive.probeSeconds)
       .childChannelOption(TCPKeepalive.interval, value: TCPKeepalive.probeSeconds)
       .childChannelInitializer { channel in
-        channel.eventLoop.makeCompletedFuture { try self.accept(channel) }
+        channel.eventLoop.makeCompletedFuture {
+          try shared?.register(channel)
+          try self.accept(channel)
+        }
       }
       .bind(host: address.host, port: address.port)
   }
