@@ -54,6 +54,8 @@ package enum FormatVersion {
   package static let minor: UInt16 = 0
   /// The minor version that added the watermark file and the manifest edit number in vote files.
   package static let watermarkMinor: UInt16 = 1
+  /// The minor version that added the boundary to snapshot headers.
+  package static let boundaryMinor: UInt16 = 2
 }
 
 /// The optional format features that a file uses, grouped by their effect on older readers.

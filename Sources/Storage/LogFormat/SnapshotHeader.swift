@@ -45,7 +45,10 @@ package struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvert
 ///         56    8  last included term
 ///         64    8  index of the configuration entry
 ///         72    4  n: size of the configuration
-///         76   28  zero
+///         76    4  zero
+///         80    8  number of retained entries: last included index - boundary index (since 1.2)
+///         88    8  term of the boundary, or 0 if no entries are retained (since 1.2)
+///         96    8  zero
 ///        104    n  encoded configuration
 public struct SnapshotHeader: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_5041_4E53_4C52  // "RLSNAP\0\u{1}"
@@ -60,6 +63,9 @@ public struct SnapshotHeader: Hashable, Sendable {
   package var name: SnapshotName
   /// The last entry that the snapshot includes. Replay continues with the next index.
   public var position: LogPosition { LogPosition(term: name.term, index: name.index) }
+  /// The last entry that the log need not keep. It precedes `position` if the state machine
+  /// retains entries, and equals it otherwise.
+  public var boundary: LogPosition
   /// The index of the log entry that contained `configuration`.
   public var configurationIndex: LogIndex
   /// The encoded cluster configuration as of the last included index. The storage layer does not
@@ -67,8 +73,10 @@ public struct SnapshotHeader: Hashable, Sendable {
   public var configuration: Bytes
 
   package init(
-    group: UID, uid: UID, name: SnapshotName, configurationIndex: LogIndex, configuration: Bytes
+    group: UID, uid: UID, name: SnapshotName, configurationIndex: LogIndex, configuration: Bytes,
+    boundary: LogPosition? = nil
   ) {
+    self.boundary = boundary ?? LogPosition(term: name.term, index: name.index)
     self.group = group
     self.uid = uid
     self.name = name
@@ -91,13 +99,17 @@ public struct SnapshotHeader: Hashable, Sendable {
     writer.u64(Self.magic)
     writer.u32(0)
     writer.u16(FormatVersion.major)
-    writer.u16(FormatVersion.minor)
+    let retained = name.index - boundary.index
+    writer.u16(retained == 0 ? FormatVersion.minor : FormatVersion.boundaryMinor)
     writer.uid(group)
     writer.uid(uid)
     writer.u64(name.index)
     writer.u64(name.term)
     writer.u64(configurationIndex)
     writer.u32(UInt32(configuration.count))
+    writer.u32(0)
+    writer.u64(retained)
+    writer.u64(retained == 0 ? 0 : boundary.term)
     writer.fill(0, count: Self.fixedBytes - writer.count)
     writer.bytes(configuration.span)
     let checksum = writer.crc32c(12..<writer.count)
@@ -121,7 +133,9 @@ public struct SnapshotHeader: Hashable, Sendable {
     name = SnapshotName(index: try reader.counter(), term: try reader.counter())
     configurationIndex = try reader.counter()
     let length = Int(try reader.u32())
-    try reader.skip(28)
+    try reader.skip(4)
+    let (retained, boundaryTerm) = (try reader.u64(), try reader.u64())
+    try reader.skip(8)
     guard length <= Self.configurationBytesMax else {
       throw FormatError(
         .outOfRange,
@@ -140,5 +154,12 @@ public struct SnapshotHeader: Hashable, Sendable {
         .inconsistent,
         "configuration index \(configurationIndex) is after snapshot index \(name.index)", at: 64)
     }
+    guard retained <= name.index, boundaryTerm <= (retained == name.index ? 0 : name.term) else {
+      throw FormatError(
+        .inconsistent, "\(name) cannot retain \(retained) entries after term \(boundaryTerm)",
+        at: 80)
+    }
+    boundary = LogPosition(
+      term: retained == 0 ? name.term : boundaryTerm, index: name.index - retained)
   }
 }

@@ -23,6 +23,7 @@ public enum Effect: Sendable {
   /// report `Event.segmentAvailable` instead.
   case fetch(FetchID, for: NodeID, after: LogIndex, bytesMax: Int, allowsSegment: Bool)
   /// Apply entries through this index to the state machine. They are committed and locally durable.
+  /// Skip the entries that a restored snapshot already includes.
   case apply(through: LogIndex)
   /// Complete a proposal, membership change or leadership transfer. Emitted exactly once per
   /// request.
@@ -35,8 +36,8 @@ public enum Effect: Sendable {
   indirect case storeChunk(FileChunk)
   /// Verify the entire received segment, then report `Event.segmentVerified`.
   indirect case verifySegment(SegmentInfo)
-  /// Verify the received snapshot, make the log start after it and restore the state machine from
-  /// it. Then report `Event.snapshotInstalled`.
+  /// Verify the received snapshot, make the log start after its boundary and restore the state
+  /// machine from it. Then report `Event.snapshotInstalled`.
   indirect case installSnapshot(SnapshotInfo)
   /// Delete log entries through this index. A snapshot covers them.
   case compact(through: LogIndex)

@@ -34,10 +34,11 @@ public enum Event: Sendable {
   case transferLeadership(RequestID, to: NodeID)
   /// A local snapshot is durable and has been verified.
   ///
-  /// The core compacts the log through `compactThrough`, but not past the snapshot. If the disk is
-  /// full, the core compacts all entries that the snapshot covers.
+  /// The core compacts the log through `compactThrough`, but not past the snapshot's boundary. If
+  /// the disk is full, the core compacts through the boundary.
   indirect case snapshotTaken(SnapshotInfo, compactThrough: LogIndex)
-  /// Requests log compaction through this index, but not past the latest snapshot.
+  /// Requests log compaction through this index, but not past the latest snapshot. The index may be
+  /// past the snapshot's boundary, so the caller must know that the entries are not retained.
   case compact(through: LogIndex)
   /// A committed, unapplied entry is unreadable and cannot be repaired because the peers have
   /// compacted it.
@@ -57,8 +58,8 @@ public enum Event: Sendable {
   case rolledBack
   /// A local snapshot is corrupt, so compaction must not rely on it.
   case snapshotCorrupt(UID)
-  /// An `Effect.installSnapshot` completed. The snapshot is durable, the log starts after it and
-  /// the state machine is restored.
+  /// An `Effect.installSnapshot` completed. The snapshot is durable, the log starts after its
+  /// boundary and the state machine is restored.
   case snapshotInstalled(UID)
   /// An `Effect.verifySegment` completed. The segment is durable and contains these entries.
   indirect case segmentVerified(UID, LogSlice)

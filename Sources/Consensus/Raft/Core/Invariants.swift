@@ -51,12 +51,15 @@ extension RaftCore {
     let (compacted, applied, commit) = (server.log.compacted, server.log.applied, server.log.commit)
     let (durable, last, tailEnd) = (server.log.durable, server.log.last, server.log.tail.lastIndex)
     let snapshot = server.log.snapshot?.position.index ?? compacted
-    guard compacted <= snapshot, snapshot <= applied, applied <= commit,
+    guard compacted <= snapshot, compacted <= applied, applied <= commit,
       commit <= last.index
     else {
       let order = [compacted, snapshot, applied, commit, last.index]
       throw InvariantViolation(
-        "expected compacted <= snapshot <= applied <= commit <= last, found \(order)")
+        "the compacted, snapshot, applied, commit and last indices are out of order: \(order)")
+    }
+    if applied < snapshot, applied != min(commit, durable) || role.kind == .leader {
+      throw InvariantViolation("the committed log does not contain snapshot index \(snapshot)")
     }
     if applied > durable {
       throw InvariantViolation("applied index \(applied) exceeds durable index \(durable)")

@@ -117,6 +117,8 @@ extension RaftCore {
     guard request.voterIncarnation == server.incarnation, request.last >= server.log.last else {
       return false
     }
+    // The snapshot's last entry is committed, even if the log has yet to reach it.
+    guard request.last >= server.log.snapshotPosition else { return false }
     guard let record = server.lossRecord else { return true }
     return record.upperBound.map { request.last >= $0 } ?? false
   }

@@ -51,12 +51,12 @@ extension RaftCore {
     let decidingIndex: LogIndex
     switch file {
     case .snapshot(let info):
-      decidingIndex = info.position.index
+      decidingIndex = info.boundary.index
       // Accept a snapshot that covers a lost entry even if its entries are already committed. The
-      // log contains the snapshot's last entry, so installation will keep the later entries. Reply
-      // `busy` until the log is durable through the snapshot's index.
+      // log contains the snapshot's boundary, so installation will keep the later entries. Reply
+      // `busy` until the log is durable through the boundary.
       if let index = server.indexNeedingSnapshot(from: role.leader), index <= decidingIndex,
-        log.contains(info.position)
+        log.contains(info.boundary)
       {
         return decidingIndex > log.durable ? .busy : nil
       }

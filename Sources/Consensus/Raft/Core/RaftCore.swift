@@ -110,7 +110,9 @@ public struct RaftCore: ~Copyable {
     case .stop(let reason): halt(reason)
     case .hasSpace(let hasSpace):
       server.hasSpace = hasSpace
-      if !hasSpace, !isHalted, !server.isInstallingSnapshot { server.compact(through: .max) }
+      if !hasSpace, !isHalted, !server.isInstallingSnapshot {
+        server.compactUnretained(through: .max)
+      }
     case .applied(let index, let lastDataIndex):
       server.markApplied(through: index)
       server.appliedDataIndex = lastDataIndex

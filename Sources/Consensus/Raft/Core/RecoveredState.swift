@@ -59,10 +59,21 @@ public struct RecoveredState: Sendable {
 }
 
 extension RecoveredState {
+  /// Whether the log continues the snapshot's boundary but lacks entries that the snapshot retains.
+  private var isBehindSnapshot: Bool {
+    guard let snapshot, applied == snapshot.position.index, applied >= terms.firstIndex,
+      !terms.contains(snapshot.position)
+    else { return false }
+    return terms.contains(snapshot.boundary) || snapshot.boundary.index < terms.firstIndex - 1
+  }
+
+  /// The index through which the log is known to contain the entries that were applied.
+  var appliedInLog: LogIndex { isBehindSnapshot ? terms.firstIndex - 1 : applied }
+
   /// The reason the node cannot safely run with this state, if any.
   var haltReason: HaltReason? {
     if let halt { return halt }
-    if applied > terms.lastIndex {
+    if appliedInLog > terms.lastIndex {
       return .logEndsBeforeApplied(last: terms.lastIndex, applied: applied)
     }
     do { try checkConsistency() } catch { return .inconsistentState(error.message) }
@@ -91,7 +102,7 @@ extension RecoveredState {
         "snapshot index \(snapshot.position.index) exceeds applied index \(applied)")
     }
     if let position = snapshot?.position, let term = terms.term(at: position.index),
-      term != position.term
+      term != position.term, !isBehindSnapshot
     {
       throw InvariantViolation(
         "the snapshot ends at \(position), but the log has term \(term) at that index")

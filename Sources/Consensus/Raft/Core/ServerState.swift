@@ -64,7 +64,7 @@ struct ServerState: ~Copyable {
     random = SplitMix64(seed: seed)
     hardState = recovered.hardState
     log = ReplicaLog(recovered)
-    applyingIndex = recovered.applied
+    applyingIndex = recovered.appliedInLog
     lossRecord = recovered.lossRecord
   }
 
@@ -80,13 +80,14 @@ struct ServerState: ~Copyable {
   }
 
   /// Whether this node may start an election, which requires it to be a voter without a loss
-  /// record and to know the latest configuration in its log.
+  /// record, to know the latest configuration in its log and to have all retained entries.
   ///
   /// A voter that is being removed remains eligible until it knows that the removal is committed.
   /// It may be the only node that can win an election and then commit the removal (Raft
   /// dissertation 4.2.2, figure 4.6).
   var mayCampaign: Bool {
     lossRecord == nil && log.unknownConfigurations.isEmpty && hasSuffrage(\.votes)
+      && !log.isBehindSnapshot
   }
 
   /// Whether this node is a member that has finished joining.
@@ -218,6 +219,7 @@ struct ServerState: ~Copyable {
   /// Applying an entry before it is locally durable could leave a persistent state machine ahead of
   /// its log after a power failure.
   mutating func scheduleApply() {
+    if log.isBehindSnapshot { log.advanceTowardSnapshot() }
     let index = min(log.commit, log.durable)
     guard index > applyingIndex else { return }
     applyingIndex = index
@@ -225,7 +227,7 @@ struct ServerState: ~Copyable {
   }
 
   mutating func markApplied(through index: LogIndex) {
-    if index > log.applied { log.markApplied(through: index) }
+    if index > max(log.applied, log.snapshotPosition.index) { log.markApplied(through: index) }
   }
 
   /// Records that a committed, unapplied entry is unreadable and requires a snapshot from `leader`.
@@ -248,21 +250,26 @@ struct ServerState: ~Copyable {
     else { return }
     log.recordSnapshot(snapshot)
     // On a full disk, compact as much as possible so that the cluster can make progress again.
-    compact(through: hasSpace ? compactThrough : .max)
+    compactUnretained(through: hasSpace ? compactThrough : .max)
   }
 
-  /// Compacts the log through `index`, but not past the latest snapshot. Does nothing if that
-  /// snapshot is known to be corrupt.
+  /// Compacts the log through `index`, but not past the boundary of the latest snapshot.
+  mutating func compactUnretained(through index: LogIndex) {
+    compact(through: min(index, log.snapshot?.boundary.index ?? 0))
+  }
+
+  /// Compacts the log through `index`, but not past the latest snapshot or the applied index. Does
+  /// nothing if that snapshot is known to be corrupt.
   mutating func compact(through index: LogIndex) {
-    let through = min(index, log.snapshot?.position.index ?? 0)
+    let through = min(index, log.snapshotPosition.index, log.applied)
     guard through > log.compacted, log.snapshot?.uid != corruptSnapshot else { return }
     log.compact(through: through)
     effects.append(.compact(through: through))
   }
 
   mutating func restore(_ snapshot: SnapshotInfo) {
-    let keepsSuffix = log.contains(snapshot.position)
-    if !keepsSuffix { writes.truncate(after: snapshot.position.index) }
+    let keepsSuffix = log.contains(snapshot.boundary)
+    if !keepsSuffix { writes.truncate(after: snapshot.boundary.index) }
     log.restore(snapshot)
     applyingIndex = log.applied
     scheduleApply()

@@ -54,7 +54,8 @@ public struct Status: Hashable, Sendable {
   public var compacted: LogIndex
   /// The position of the last entry in the latest snapshot, if there is one.
   public var snapshot: LogPosition?
-  /// The highest index applied to the state machine.
+  /// The highest index in the local log that the state machine has applied. It is less than the
+  /// index of `snapshot` while the node is receiving the entries that the snapshot retains.
   public var applied: LogIndex
   /// The highest index in the local log that is known to be committed.
   public var commit: LogIndex
@@ -150,6 +151,14 @@ extension RaftCore {
   /// configuration may be out of date and the node does not campaign.
   public var unknownConfigurations: RangeSet<LogIndex> { server.log.unknownConfigurations }
 
+  /// The lowest match index of a leader's followers, or `LogIndex.max` if there are none.
+  package var minPeerMatch: LogIndex {
+    switch role {
+    case .leader(let leader): leader.peers.reduce(.max) { min($0, $1.match) }
+    default: .max
+    }
+  }
+
   /// The last entry that is both committed and locally durable.
   package var durableCommit: LogPosition? {
     server.log.position(at: min(server.log.commit, server.log.durable))
@@ -169,10 +178,10 @@ extension RaftCore {
   /// applied or precedes the compacted index.
   public func snapshotMetadata(at index: LogIndex) -> (LogPosition, ConfigurationEntry)? {
     let log = server.log
-    // While a snapshot from the leader is being installed, do not allow a local snapshot at the
-    // same or a later index, which would supersede the leader's snapshot.
+    // While a snapshot from the leader is being installed, do not allow a local snapshot at or
+    // after its boundary, which could compact the log past that boundary.
     if let transfer = server.incomingTransfer, transfer.isInstalling,
-      index >= transfer.file.last.index
+      case .snapshot(let incoming) = transfer.file, index >= incoming.boundary.index
     {
       return nil
     }

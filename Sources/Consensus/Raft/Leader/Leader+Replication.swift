@@ -47,7 +47,7 @@ extension Leader {
   /// snapshot transfer and returns false.
   private mutating func ensureEntriesAvailable(_ i: Int, _ server: inout ServerState) -> Bool {
     guard peers[i].next - 1 < server.log.compacted else { return true }
-    guard let snapshot = server.log.snapshot else {
+    guard let snapshot = server.log.snapshotToSend else {
       fatalError("the log was compacted but has no snapshot")
     }
     peers[i].startFileTransfer(.snapshot(snapshot))
@@ -269,7 +269,7 @@ extension Leader {
   /// before applying it. Does nothing if no snapshot covers `index` or a snapshot is already being
   /// sent.
   private mutating func handleLostEntry(_ i: Int, _ index: LogIndex, _ server: inout ServerState) {
-    guard let snapshot = server.log.snapshot, snapshot.position.index >= index else { return }
+    guard let snapshot = server.log.snapshotToSend, snapshot.boundary.index >= index else { return }
     if case .sendingFile(let outgoing) = peers[i].state, outgoing.file.isSnapshot { return }
     peers[i].startFileTransfer(.snapshot(snapshot))
     replicate(i, &server)

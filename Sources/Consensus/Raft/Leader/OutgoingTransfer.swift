@@ -29,7 +29,7 @@ struct OutgoingTransfer: Hashable {
   ///   catch up from the log.
   func obsoleteIndex(compacted: LogIndex) -> LogIndex {
     switch file {
-    case .snapshot(let info): min(compacted, info.position.index)
+    case .snapshot(let info): min(compacted, info.boundary.index)
     // A follower can append a segment only as a whole. It cannot use the file once its log contains
     // the segment's first entry.
     case .segment(let info): info.previous.index + 1

@@ -8,7 +8,8 @@ import LogFormat
 /// Invariant: `entries` is sorted by index, and every index is greater than `base.index`.
 struct ConfigurationHistory {
   /// The configuration that was active before the first element of `entries`. It comes from
-  /// bootstrap, from a snapshot or from a log entry that has since been compacted.
+  /// bootstrap, from a snapshot or from a log entry that has since been compacted. It is committed,
+  /// and its index can be past the end of a log that is behind its snapshot.
   private(set) var base: ConfigurationEntry
   private(set) var entries: [ConfigurationEntry] = []
 
@@ -46,7 +47,6 @@ struct ConfigurationHistory {
   }
 
   mutating func truncate(after index: LogIndex) {
-    require(index >= base.index, "cannot truncate the base configuration")
     while let last = entries.last, last.index > index { entries.removeLast() }
   }
 

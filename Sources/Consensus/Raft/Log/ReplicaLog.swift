@@ -4,6 +4,9 @@ public import LogFormat
 public struct SnapshotInfo: Hashable, Sendable {
   /// The term and index of the last entry included in the snapshot.
   public var position: LogPosition
+  /// The last entry that the log need not keep. The snapshot does not replace the entries after it,
+  /// because the state machine retains them. It is at most `position`.
+  public var boundary: LogPosition
   /// The configuration that was active at `position`.
   public var configuration: ConfigurationEntry
   /// The unique ID of the file. Snapshots taken by different nodes at the same index have different
@@ -12,11 +15,13 @@ public struct SnapshotInfo: Hashable, Sendable {
   /// The file size in bytes. Must be positive.
   public var bytes: Int
 
-  /// Creates the metadata for a snapshot file.
+  /// Creates the metadata for a snapshot file. The boundary defaults to `position`.
   public init(
-    position: LogPosition, configuration: ConfigurationEntry, uid: UID, bytes: Int
+    position: LogPosition, configuration: ConfigurationEntry, uid: UID, bytes: Int,
+    boundary: LogPosition? = nil
   ) {
     self.position = position
+    self.boundary = boundary ?? position
     self.configuration = configuration
     self.uid = uid
     self.bytes = bytes
@@ -26,7 +31,9 @@ public struct SnapshotInfo: Hashable, Sendable {
 /// The core's view of the log: entry metadata and the durable, commit and applied indices.
 ///
 /// Invariants:
-/// - `compacted <= snapshot <= applied <= commit <= last`, and `durable <= last`.
+/// - `compacted <= applied <= commit <= last`, `compacted <= snapshot` and `durable <= last`.
+/// - `snapshot <= applied`, unless the log still lacks entries that the snapshot retains. `applied`
+///   then equals `min(commit, durable)`.
 /// - Committed entries are never truncated.
 /// - The active configuration is the latest one that was appended and not truncated.
 struct ReplicaLog {
@@ -35,6 +42,8 @@ struct ReplicaLog {
   private(set) var configurations: ConfigurationHistory
   /// The latest snapshot, if any.
   private(set) var snapshot: SnapshotInfo?
+  /// The position of `snapshot`, or zero. Reading it does not copy the snapshot's configuration.
+  private(set) var snapshotPosition: LogPosition
   /// The highest index known to be synced to this node's disk.
   private(set) var durable: LogIndex
   private(set) var commit: LogIndex
@@ -48,11 +57,27 @@ struct ReplicaLog {
     configurations = ConfigurationHistory(recovered.base)
     for entry in recovered.configurations { configurations.append(entry) }
     snapshot = recovered.snapshot
+    snapshotPosition = recovered.snapshot?.position ?? LogPosition()
     durable = recovered.terms.lastIndex
     let hint = recovered.terms.contains(recovered.commitHint) ? recovered.commitHint.index : 0
-    commit = max(recovered.applied, recovered.terms.firstIndex - 1, hint)
+    commit = max(recovered.appliedInLog, recovered.terms.firstIndex - 1, hint)
     unknownConfigurations = recovered.unknownConfigurations
-    applied = recovered.applied
+    applied = recovered.appliedInLog
+    if isBehindSnapshot, let snapshot {
+      configurations = ConfigurationHistory(snapshot.configuration)
+      advanceTowardSnapshot()
+    }
+  }
+
+  /// Whether the state machine was restored from a snapshot that the durable log has yet to reach.
+  var isBehindSnapshot: Bool { applied < snapshotPosition.index }
+
+  /// The latest snapshot with a boundary from which this log can continue it. After a repair or a
+  /// fallback to an older snapshot, the log can start after the boundary in the file.
+  var snapshotToSend: SnapshotInfo? {
+    guard var info = snapshot else { return nil }
+    if compacted > info.boundary.index { info.boundary = position(at: compacted)! }
+    return info
   }
 
   var compacted: LogIndex { terms.firstIndex - 1 }
@@ -81,7 +106,10 @@ struct ReplicaLog {
     tail.append(through: slice.last, bytes: slice.bytes)
     tail.trim(to: options.tailBytesMax)
     tail.trim(to: options.tailBytesKept, through: min(minPeerMatch, applied))
-    for entry in slice.configurations { configurations.append(entry) }
+    // The snapshot's configuration supersedes those among the entries that it retains.
+    for entry in slice.configurations where entry.index > snapshotPosition.index {
+      configurations.append(entry)
+    }
   }
 
   mutating func truncate(after index: LogIndex) {
@@ -146,7 +174,17 @@ struct ReplicaLog {
     applied = index
   }
 
-  mutating func recordSnapshot(_ info: SnapshotInfo) { snapshot = info }
+  /// Counts the committed, durable entries that the snapshot includes as applied.
+  mutating func advanceTowardSnapshot() {
+    let isReached = contains(snapshotPosition)
+    if isReached { commit = max(commit, snapshotPosition.index) }
+    applied = min(commit, durable, snapshotPosition.index - (isReached ? 0 : 1))
+  }
+
+  mutating func recordSnapshot(_ info: SnapshotInfo) {
+    snapshot = info
+    snapshotPosition = info.position
+  }
 
   mutating func compact(through index: LogIndex) {
     require(index <= snapshot?.position.index ?? 0, "cannot compact past the latest snapshot")
@@ -157,12 +195,13 @@ struct ReplicaLog {
 
   /// Restores the log from a snapshot sent by the leader.
   ///
-  /// Entries after the snapshot are kept only if the log contains the snapshot's last entry.
-  mutating func restore(_ info: SnapshotInfo) {
-    snapshot = info
+  /// The log then starts after the snapshot's boundary. Later entries are kept only if the log
+  /// contains the boundary.
+  mutating func restore(_ received: SnapshotInfo) {
+    // A log that is behind its own snapshot may need an older one for its later boundary.
+    if received.position.index >= snapshotPosition.index { recordSnapshot(received) }
+    let (info, boundary) = (snapshot ?? received, received.boundary)
     if contains(info.position) {
-      terms.compact(through: info.position.index)
-      tail.compact(through: info.position.index)
       // The snapshot's configuration may come from an entry that this node cannot read.
       if unknownConfigurations.contains(info.configuration.index) {
         configurations.insert(info.configuration)
@@ -172,18 +211,25 @@ struct ReplicaLog {
       restoreInitialConfiguration(info.configuration.configuration)
     } else {
       require(info.position.index > commit, "snapshot conflicts with committed entries")
-      // The log either ends before the snapshot's last entry or conflicts with it. In both cases no
-      // local entry is needed, so discard the entire log (Raft section 7).
-      terms = TermTable(firstIndex: info.position.index + 1, previousTerm: info.position.term)
-      tail = CachedTail(after: info.position.index)
+      // Each configuration in the log either precedes the snapshot's or will be truncated.
       configurations = ConfigurationHistory(info.configuration)
-      durable = 0
       unknownConfigurations = RangeSet()
     }
-    durable = max(durable, info.position.index)
+    if contains(boundary) {
+      terms.compact(through: boundary.index)
+      tail.compact(through: boundary.index)
+    } else {
+      require(boundary.index > commit, "snapshot boundary conflicts with committed entries")
+      // The log either ends before the boundary or conflicts with it. In both cases no local entry
+      // is needed, so discard the entire log (Raft section 7).
+      terms = TermTable(firstIndex: boundary.index + 1, previousTerm: boundary.term)
+      tail = CachedTail(after: boundary.index)
+      durable = 0
+    }
+    durable = max(durable, boundary.index)
     // The commit and applied indices may already be past the snapshot if it was sent to replace a
     // lost entry.
-    commit = max(commit, info.position.index)
-    applied = max(applied, info.position.index)
+    commit = max(commit, boundary.index)
+    applied = max(applied, boundary.index)
   }
 }

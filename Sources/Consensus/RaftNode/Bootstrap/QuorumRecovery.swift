@@ -13,11 +13,14 @@ package import Raft
 /// - The entries that follow the survivor's snapshot are copied to the new cluster, including any
 ///   uncommitted entries. Without a quorum, there is no way to determine which were committed.
 /// - `loss` covers every entry that the survivor stored or may have stored after `last`.
+/// - The entries that the snapshot retains are copied too, except for `retainedLoss`.
 package struct QuorumRecovery: Sendable {
   /// The state in which the survivor would start.
   package let survivor: NodeRecovery
   /// The position of the last entry to copy, which precedes the first unreadable entry.
   package private(set) var last = LogPosition()
+  /// The entry after which the new log starts. The entries from there to the snapshot are readable.
+  private var boundary = LogPosition()
   private let directory: any StorageDirectory
 
   /// The group ID of the old cluster.
@@ -57,6 +60,13 @@ package struct QuorumRecovery: Sendable {
     return Loss(first: last.index + 1, last: terms.lastIndex)
   }
 
+  /// The retained entries that the new cluster will lack. A log has no gaps, so these are all
+  /// entries through the last unreadable one. The operator must accept this loss as well.
+  package var retainedLoss: Loss? {
+    let first = survivor.log.boundary.index + 1
+    return first <= boundary.index ? Loss(first...boundary.index) : nil
+  }
+
   /// The highest term known to the survivor.
   private var term: Term {
     max(survivor.log.vote.state.term, survivor.log.terms.lastTerm, last.term)
@@ -76,6 +86,7 @@ package struct QuorumRecovery: Sendable {
       survivor = try NodeRecovery(
         Diagnosis(evidence), in: directory, fallbackVote: Self.fallbackVote(evidence))
       try requireSnapshot()
+      boundary = try findBoundary()
       last = try replay { _ in }
     } catch {
       throw LogError(wrapping: error)
@@ -114,21 +125,50 @@ package struct QuorumRecovery: Sendable {
         + "remaining entries", findings: survivor.findings)
   }
 
-  /// Passes the entries between the snapshot and the first unreadable entry to `body`, in batches.
+  /// Returns the last retained entry that is unreadable, or else the survivor's boundary.
+  private func findBoundary() throws -> LogPosition {
+    let log = survivor.log
+    guard log.terms.contains(snapshot), log.boundary.index < snapshot.index else { return snapshot }
+    var missing = RangeSet(log.boundary.index + 1..<snapshot.index + 1)
+    for segment in log.sources where segment.firstIndex <= snapshot.index {
+      guard let end = segment.end, end.index > log.boundary.index,
+        var frames = try frames(of: segment)
+      else { continue }
+      while let item = try frames.next() {
+        guard let batch = item.batch,
+          let stored = log.terms.entries(
+            of: batch, from: max(batch.header.firstIndex, segment.firstIndex, log.terms.firstIndex),
+            through: end.index)
+        else { continue }
+        for entry in batch.intactEntries(in: stored.indices) {
+          missing.remove(contentsOf: entry.index..<entry.index + 1)
+        }
+      }
+    }
+    guard let index = missing.ranges.last?.last else { return log.boundary }
+    return log.terms.term(at: index).map { LogPosition(term: $0, index: index) } ?? snapshot
+  }
+
+  /// Opens a segment, or returns `nil` if its file is missing.
+  private func frames(of segment: SegmentRecord) throws -> SurvivingFrames? {
+    guard let end = segment.end,
+      survivor.log.diagnosis.evidence.files.contains(where: { $0.name == segment.fileName })
+    else { return nil }
+    return try SurvivingFrames(
+      directory.open(segment.fileName, .read), header: segment.header(group: group),
+      limit: end.offset)
+  }
+
+  /// Passes the entries between the boundary and the first unreadable entry to `body`, in batches.
   ///
-  /// - Returns: The position of the last such entry, or of the snapshot if there is none.
+  /// - Returns: The position of the last such entry, or of the boundary if there is none.
   private func replay(_ body: ([Entry]) throws -> Void) throws -> LogPosition {
     let log = survivor.log
-    var last = snapshot
+    var last = boundary
     guard log.terms.contains(snapshot) else { return last }
     for segment in log.sources {
       guard let end = segment.end, end.index > last.index else { continue }
-      guard segment.previousIndex <= last.index,
-        log.diagnosis.evidence.files.contains(where: { $0.name == segment.fileName })
-      else { break }
-      var frames = try SurvivingFrames(
-        directory.open(segment.fileName, .read), header: segment.header(group: group),
-        limit: end.offset)
+      guard segment.previousIndex <= last.index, var frames = try frames(of: segment) else { break }
       while let item = try frames.next() {
         guard let batch = item.batch,
           let stored = log.terms.entries(of: batch, from: last.index + 1, through: end.index)
@@ -177,16 +217,16 @@ package struct QuorumRecovery: Sendable {
       try writer.submit { (engine) throws(LogError) in
         try engine.save(HardState(term: term + 1))
       }
-      if snapshot.index > 0 {
+      if boundary.index > 0 {
         try writer.submit { (engine) throws(LogError) in
-          try engine.reset(after: snapshot.index, term: snapshot.term)
+          try engine.reset(after: boundary.index, term: boundary.term)
         }
       }
       let copied = try replay { entries in
         try writer.append(entries)
         progress(entries[entries.count - 1].index)
       }
-      guard copied == last else {
+      guard copied == last, copied.index >= snapshot.index else {
         throw LogError(
           .corrupt,
           "\(directory.path) was readable through index \(last.index), but the copy ended at index "
@@ -215,7 +255,7 @@ package struct QuorumRecovery: Sendable {
     let info = source.info
     let header = SnapshotHeader(
       group: group, uid: uid, name: info.name, configurationIndex: info.configuration.index,
-      configuration: members.encoded)
+      configuration: members.encoded, boundary: boundary)
     var writer = SnapshotWriter()
     var executor = DiskExecutor(directory: target)
     try executor.run(writer.begin(header))

@@ -94,10 +94,10 @@ extension Node {
     step(.fileTransferFailed(uid))
   }
 
-  /// Starts to install a received snapshot by resetting the log to begin after the snapshot's last
-  /// entry. Once the reset is durable, `pollStorage` asks the driver to restore the state machine.
+  /// Starts to install a received snapshot by resetting the log to begin after the snapshot's
+  /// boundary. Once the reset is durable, `pollStorage` has the driver restore the state machine.
   private mutating func install(_ info: SnapshotInfo) {
-    let position = info.position
+    let position = info.boundary
     let ticket = submit { (engine) throws(LogError) in
       try engine.reset(after: position.index, term: position.term)
     }
@@ -143,13 +143,18 @@ extension Node {
     resumeIfRetrySucceeded()
     if receiver.isInstalling, let info = receiver.beginRestore(durableTicket: engine.durableTicket)
     {
-      // If the log contains the snapshot's last entry, the entries after it remain valid.
-      if core.terms.term(at: info.position.index) == info.position.term {
-        entryCache.trim(before: info.position.index + 1)
+      // If the log contains the snapshot's boundary, it keeps the entries after it.
+      if core.terms.contains(info.boundary) {
+        entryCache.trim(before: info.boundary.index + 1)
       } else {
-        entryCache.reset(after: info.position.index)
+        entryCache.reset(after: info.boundary.index)
       }
-      effects.append(.restoreSnapshot(info.name, info.uid))
+      if info.name != snapshots.newest?.name, info.position.index <= applied {
+        // Only the boundary was needed, and the file may already have been removed as obsolete.
+        snapshotRestored(info.uid)
+      } else {
+        effects.append(.restoreSnapshot(info.name, info.uid))
+      }
       madeProgress = true
     }
     return madeProgress

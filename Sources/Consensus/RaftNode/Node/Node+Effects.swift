@@ -267,12 +267,15 @@ extension Node {
   mutating func takeSnapshotIfDue() {
     let newest = snapshots.newest
     let last = newest?.position.index ?? 0
+    let mayReclaim = firstRetained != nil || newest?.boundary.index ?? 0 < last
+    let reclaimsSpace = mayReclaim && reclaimableIndex != nil
+    if reclaimsSpace, reclaimDeadline == nil { reclaimDeadline = now + Self.reclaimInterval }
     guard !snapshots.isTaking, !receiver.isInstalling,
       schedule.isDue(
         entries: applied - min(applied, last),
         bytes: applied < recoveredLastIndex
           ? engine.bytes(after: last) - engine.bytes(after: applied) : nil,
-        lastSnapshotBytes: newest?.bytes ?? 0, at: now)
+        lastSnapshotBytes: newest?.bytes ?? 0, reclaimsSpace: reclaimsSpace, at: now)
     else { return }
     effects.append(.captureSnapshot)
   }
@@ -282,17 +285,17 @@ extension Node {
   /// The log keeps the entries after the previous snapshot, so that the node can fall back to that
   /// snapshot if the new one becomes corrupt. The log also keeps recent entries for lagging
   /// followers, as the policy specifies. If the disk is full, the core ignores both limits and
-  /// compacts through the new snapshot.
+  /// compacts through the new snapshot's boundary.
   mutating func didPublishLocalSnapshot(_ info: SnapshotInfo) {
     schedule.didPublish()
     segmentScrubber.didVerifySnapshot(info.uid)
-    let policy = schedule.policy
     let index = info.position.index
-    let policyLimit = max(
-      index - min(index, policy.entriesKept), engine.startIndex(ofLastBytes: policy.bytesKept) - 1)
+    let policyLimit = compactionLimit(forSnapshotAt: index)
     let fallback = snapshots.fallback(logStart: core.terms.firstIndex)?.index ?? index
     step(.snapshotTaken(info, compactThrough: min(policyLimit, fallback)))
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
+    reclaimDeadline = nil
+    if firstRetained != nil || info.boundary != info.position { takeSnapshotIfDue() }
   }
 
   /// Starts to write a snapshot of the state captured at `index`.
@@ -302,7 +305,7 @@ extension Node {
   /// - The core does not allow a snapshot at `index`.
   /// - The state is no more recent than the newest snapshot. As an exception, a corrupt snapshot
   ///   can be replaced by a snapshot at the same index.
-  mutating func snapshotCaptured(at index: LogIndex) {
+  mutating func snapshotCaptured(at index: LogIndex, firstRetained: LogIndex?) {
     let newest = snapshots.newest
     guard let (position, configuration) = core.snapshotMetadata(at: index), !snapshots.isTaking,
       index > newest?.position.index ?? 0
@@ -312,9 +315,12 @@ extension Node {
     let header = SnapshotHeader(
       group: group, uid: UID(using: &random), name: name,
       configurationIndex: configuration.index,
-      configuration: configuration.configuration.encoded)
+      configuration: configuration.configuration.encoded,
+      boundary: boundary(at: index, firstRetained: firstRetained))
     snapshots.begin(
-      SnapshotInfo(position: position, configuration: configuration, uid: header.uid, bytes: 0))
+      SnapshotInfo(
+        position: position, configuration: configuration, uid: header.uid, bytes: 0,
+        boundary: header.boundary))
     schedule.didCapture()
     effects.append(.saveSnapshot(header))
   }

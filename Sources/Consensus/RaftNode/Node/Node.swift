@@ -24,8 +24,13 @@ package struct Node: ~Copyable {
   var receiver = FileReceiver()
   var snapshotLane = SnapshotLane()
   var schedule: SnapshotSchedule
-  /// The index of the last entry that the state machine has applied.
+  /// The index of the last entry that the state machine has applied. It is ahead of the log while
+  /// the node is receiving the entries that its snapshot retains.
   package internal(set) var applied: LogIndex
+  /// The first index that the state machine retains, as it last reported.
+  private(set) var firstRetained: LogIndex?
+  /// The time at which to check again for segments that are no longer retained.
+  var reclaimDeadline: Duration?
   /// The last index of the log when the node started.
   let recoveredLastIndex: LogIndex
   /// Whether a sync of a snapshot or received file has failed. If so, the node does not record a
@@ -112,6 +117,7 @@ package struct Node: ~Copyable {
     if core.roleKind == .halted { return time }
     if isStarting, !segmentScrubber.suspects.isEmpty { return now }
     time = .earlier(time, fileScrubber.deadline)
+    if let reclaimDeadline { time = .earlier(time, reclaimDeadline) }
     return .earlier(time, .earlier(segmentScrubber.deadline, snapshotScrubber.deadline))
   }
 
@@ -151,6 +157,7 @@ package struct Node: ~Copyable {
     case .received(let packet, let incarnation): receive(packet, from: incarnation)
     case .deadline:
       retryWritesIfDue()
+      reclaimSpaceIfDue()
       if let deadline = core.deadline, deadline <= now { step(.deadline) }
     case .propose(let id, let payloads, let options): propose(id, payloads, options)
     case .read(let id): step(.read(id))
@@ -162,11 +169,13 @@ package struct Node: ~Copyable {
     case .segmentScrubbed(let uid, let result): segmentScrubbed(uid, result)
     case .filesScrubbed(let result): filesScrubbed(result)
     case .scrub: scrub()
-    case .applied(let index, _, let lastDataIndex):
+    case .applied(let index, let firstRetained, let lastDataIndex):
+      self.firstRetained = firstRetained
       applied = max(applied, index)
       step(.applied(index, lastDataIndex: lastDataIndex))
       takeSnapshotIfDue()
-    case .snapshotCaptured(let index, _): snapshotCaptured(at: index)
+    case .snapshotCaptured(let index, let firstRetained):
+      snapshotCaptured(at: index, firstRetained: firstRetained)
     case .snapshotSaved(let uid, let result): snapshotSaved(uid, result)
     case .segmentVerified(let uid, let result): segmentVerified(uid, result)
     case .snapshotVerified(let uid, let isValid): snapshotVerified(uid, isValid: isValid)

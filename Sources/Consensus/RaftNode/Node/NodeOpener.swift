@@ -73,7 +73,7 @@ package struct OpenedNode: ~Copyable {
     // applied.
     var lossRecord = engine.lossRecord
     let members = (configurations.last ?? baseConfiguration).configuration.members
-    if applied > engine.lastIndex, engine.lastIndex > 0, members.count > 1,
+    if applied > max(engine.lastIndex, snapshotIndex), engine.lastIndex > 0, members.count > 1,
       lossRecord?.upperBound?.index ?? 0 < applied
     {
       // Only durable entries are applied, so this proves a loss that recovery could not detect.
@@ -171,8 +171,8 @@ package enum NodeOpener {
     // committed, so a truncation cannot make an earlier configuration active again.
     let base = ConfigurationEntry(
       index: min(committed.index, compacted), configuration: committed.configuration)
-    let configurations =
-      (committed.index > compacted ? [committed] : []) + (recovery?.configurations ?? [])
+    let isInLog = committed.index > compacted && committed.index <= engine.lastIndex
+    let configurations = (isInLog ? [committed] : []) + (recovery?.configurations ?? [])
     return OpenedNode(
       id: id, incarnation: plan.opened.manifest.incarnation, options: options, snapshot: snapshot,
       engine: engine, baseConfiguration: base, configurations: configurations,
@@ -284,12 +284,12 @@ package enum NodeOpener {
   /// Completes a snapshot installation that a crash has interrupted.
   ///
   /// A node can crash after publishing a snapshot from the leader but before resetting its log. The
-  /// log may then end before the snapshot's last index, or have a different term at that index. In
-  /// both cases, this method resets the log to start after the snapshot.
+  /// log may then end before the snapshot's boundary, or have a different term at that index. In
+  /// both cases, this method resets the log to start after the boundary.
   private static func completeInstallation(
     _ info: SnapshotInfo, _ engine: inout LogEngine, _ directory: any StorageDirectory
   ) throws(LogError) {
-    let position = info.position
+    let position = info.boundary
     guard position.index >= engine.firstIndex,
       engine.terms.term(at: position.index) != position.term
     else { return }

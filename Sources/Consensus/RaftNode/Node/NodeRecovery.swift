@@ -25,6 +25,15 @@ package struct NodeRecovery: Sendable {
   /// The newest valid snapshot.
   package var snapshot: SnapshotFile? { snapshots.newest }
 
+  /// The entries that the snapshot retains, if the log does not reach the snapshot. This is normal
+  /// for a member that was catching up, and the leader sends the remaining entries.
+  package var incompleteRetainedRange: ClosedRange<LogIndex>? {
+    guard let position = snapshot?.info.position, log.boundary.index < position.index,
+      !log.terms.contains(position)
+    else { return nil }
+    return log.boundary.index + 1...position.index
+  }
+
   /// The loss record with which the node would start.
   package var lossRecord: LossRecord? {
     log.loss?.merged(with: log.vote.lossRecord) ?? log.vote.lossRecord
@@ -46,15 +55,17 @@ package struct NodeRecovery: Sendable {
       snapshots = try SnapshotSelector(
         group: fallbackVote?.group ?? Self.group(of: diagnosis), in: directory)
       let position = snapshots.newest?.info.position ?? LogPosition()
-      log = try MemberLog(diagnosis, snapshot: position, in: directory, fallbackVote: fallbackVote)
-      // A log that does not contain the snapshot's last entry will be reset.
+      log = try MemberLog(
+        diagnosis, snapshot: position, boundary: snapshots.newest?.info.boundary ?? position,
+        in: directory, fallbackVote: fallbackVote)
+      // A log that does not contain the snapshot's last entry has no valid entries after it.
       if log.terms.contains(position) {
         for segment in log.sources { try read(segment, after: position.index, in: directory) }
       }
     } catch {
       throw LogError(wrapping: error)
     }
-    if isSoleVoter { log.acceptAmbiguousTail() }
+    if isSoleVoter, incompleteRetainedRange == nil { log.acceptAmbiguousTail() }
     collectFindings()
     refuseIfPeersAreNeeded(directory.path)
   }
@@ -162,7 +173,7 @@ package struct NodeRecovery: Sendable {
       mayBeOutdated
       ? recordedMemberCount == 1 && members.count <= 1
       : members.map(\.incarnation) == [log.vote.incarnation]
-    guard isAlone, mayBeOutdated || !unreadable.isEmpty else {
+    guard isAlone, mayBeOutdated || !unreadable.isEmpty || incompleteRetainedRange != nil else {
       let action =
         log.loss == nil
         ? "the node starts and rebuilds this file with entries from its peers"
@@ -180,6 +191,10 @@ package struct NodeRecovery: Sendable {
       problems.append(
         "\(RangeFormat.entries(range.lowerBound, range.upperBound - 1)) in \(segment.fileName) cannot be read"
       )
+    }
+    if let range = incompleteRetainedRange {
+      problems.append(
+        "the snapshot retains \(Loss(range)), but the log does not reach the snapshot")
     }
     if lossRecord != nil {
       problems.append("acknowledged entries after index \(log.terms.lastIndex) may be lost")

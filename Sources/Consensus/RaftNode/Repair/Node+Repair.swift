@@ -11,7 +11,8 @@ import Raft
 //   Raft paper 5.3).
 // - Corrupt entries are not served to any reader until the segment has been replaced.
 // - If the peers have compacted the corrupt entries, this node compacts them too, but only when it
-//   has an intact snapshot that covers them.
+//   has an intact snapshot that covers them. No node compacts a retained entry, so this may pass
+//   the boundary of the local snapshot.
 extension Node {
   /// Queues a scrub of the segment that contains an unreadable entry. A node without peers halts if
   /// the entry is required and already known to be corrupt.

@@ -16,7 +16,7 @@ extension SnapshotInfo {
       configuration: ConfigurationEntry(
         index: header.configurationIndex,
         configuration: try Configuration(decoding: header.configuration.span)),
-      uid: header.uid, bytes: bytes)
+      uid: header.uid, bytes: bytes, boundary: header.boundary)
   }
 }
 
@@ -61,7 +61,10 @@ package struct SnapshotFile: Sendable {
     _ info: SnapshotInfo, _ name: String, group: UID, in directory: any StorageDirectory
   ) -> Bool? {
     do {
-      return try verifyOnDevice(name, group: group, in: directory) == info
+      var stored = try verifyOnDevice(name, group: group, in: directory)
+      // A leader that has compacted its log past the stored boundary sends a later one.
+      if info.boundary.index > stored.boundary.index { stored.boundary = info.boundary }
+      return stored == info
     } catch let error as StorageError where !error.isFileSpecific {
       return nil
     } catch {

@@ -9,6 +9,10 @@ import LogFormat
 ///   the newest one becomes corrupt.
 ///
 /// If the disk is full, the node instead compacts all entries that the newest snapshot covers.
+///
+/// Entries that the state machine retains are never compacted. Once it has released whole segments
+/// that are together at least as large as the last snapshot, a snapshot is due, unless both
+/// triggers are disabled. An idle node gives up the previous snapshot to delete those segments.
 public struct SnapshotPolicy: Hashable, Sendable {
   /// The log growth, in bytes, that triggers a snapshot. The default is 64 MiB, and `nil` disables
   /// this trigger.
@@ -51,6 +55,8 @@ public struct SnapshotPolicy: Hashable, Sendable {
     policy.logBytes = nil
     return policy
   }
+
+  var isAutomatic: Bool { logBytes != nil || entries != nil }
 
   /// Returns the policy adjusted for a log of at most `quota` bytes.
   ///
@@ -123,9 +129,11 @@ struct SnapshotSchedule {
   ///     entries that it has applied since that snapshot. The total includes unapplied entries, so
   ///     it could trigger a snapshot early in the replay, which would cover few of the entries.
   ///   - lastSnapshotBytes: The size of the last snapshot.
+  ///   - reclaimsSpace: Whether a snapshot is needed to delete segments that are no longer retained.
   ///   - now: The current monotonic time.
   mutating func isDue(
-    entries: UInt64, bytes: Int? = nil, lastSnapshotBytes: Int, at now: Duration
+    entries: UInt64, bytes: Int? = nil, lastSnapshotBytes: Int, reclaimsSpace: Bool,
+    at now: Duration
   ) -> Bool {
     guard entries > 0, now >= notBefore else { return false }
     let reachedByteLimit =
@@ -135,7 +143,7 @@ struct SnapshotSchedule {
       }
       ?? false
     let reachedEntryLimit = policy.entries.map { entries >= $0 } ?? false
-    guard reachedByteLimit || reachedEntryLimit else { return false }
+    guard reachedByteLimit || reachedEntryLimit || reclaimsSpace else { return false }
     notBefore = now + policy.retryInterval
     return true
   }

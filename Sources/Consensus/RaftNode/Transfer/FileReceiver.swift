@@ -25,7 +25,7 @@ struct FileReceiver {
 
   private enum Installation {
     case idle
-    /// The engine is resetting the log to the position of the snapshot.
+    /// The engine is resetting the log to the boundary of the snapshot.
     case resettingLog(SnapshotInfo, Ticket)
     /// The state machine is loading the snapshot.
     case restoring(SnapshotInfo)

@@ -200,6 +200,7 @@ extension ByteWriter {
 
   private mutating func snapshot(_ info: SnapshotInfo) {
     position(info.position)
+    position(info.boundary)
     u64(info.configuration.index)
     let configuration = info.configuration.configuration.encoded
     u32(UInt32(configuration.count))

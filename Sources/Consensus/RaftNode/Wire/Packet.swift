@@ -50,8 +50,8 @@ package import Raft
 ///     position  term, index
 ///     boot      counter, random value
 ///     epoch     index at which the member was added, boot?
-///     snapshot  position, configuration index, u32 configuration length, configuration, UID,
-///               file size
+///     snapshot  position, boundary position, configuration index, u32 configuration length,
+///               configuration, UID, file size
 ///     segment   UID, position before the first entry, last position, file size, u32 digest
 package struct Packet: Sendable {
   static let version: UInt8 = 3

@@ -110,14 +110,14 @@ struct PacketReader: ~Escapable {
 
   @_lifetime(self: copy self)
   private mutating func snapshot() throws(FormatError) -> SnapshotInfo {
-    let position = try position()
+    let (position, boundary) = (try position(), try position())
     let index = try reader.counter()
     let length = Int(try reader.u32())
     let configuration = try Configuration(decoding: try reader.span(length))
     return SnapshotInfo(
       position: position,
       configuration: ConfigurationEntry(index: index, configuration: configuration),
-      uid: try reader.uid(), bytes: try size())
+      uid: try reader.uid(), bytes: try size(), boundary: boundary)
   }
 
   @_lifetime(self: copy self)

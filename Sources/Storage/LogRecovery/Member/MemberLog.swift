@@ -28,6 +28,10 @@ package struct MemberLog: Sendable {
   /// Whether there is a gap between the newest valid snapshot and the start of the log.
   package private(set) var isSnapshotMissing = false
 
+  /// The last entry that the log need not keep: the snapshot's boundary, or a later entry through
+  /// which the manifest shows that the log was compacted.
+  package private(set) var boundary: LogPosition
+
   /// The new manifest. If it has no active segment, recovery adds one.
   private(set) var state: ManifestState
   private(set) var lastEditNumber: UInt64
@@ -44,13 +48,15 @@ package struct MemberLog: Sendable {
   /// - Parameters:
   ///   - diagnosis: The diagnosis of a directory that contains a log.
   ///   - snapshot: The position of the newest valid snapshot, or zero if there is none.
+  ///   - boundary: The boundary of that snapshot.
   ///   - directory: The data directory.
   ///   - fallbackVote: If set, a lost or outdated hard state is not an error, and this value
   ///     replaces a lost one. A member must not start from the result.
   /// - Throws: `RecoveryError` if the hard state is lost or out of date, or if a file is
   ///   inaccessible, has an unsupported format or belongs to another cluster.
   package init(
-    _ diagnosis: Diagnosis, snapshot: LogPosition, in directory: any StorageDirectory,
+    _ diagnosis: Diagnosis, snapshot: LogPosition, boundary: LogPosition,
+    in directory: any StorageDirectory,
     fallbackVote: VoteFile? = nil
   ) throws(RecoveryError) {
     let evidence = diagnosis.evidence
@@ -68,8 +74,12 @@ package struct MemberLog: Sendable {
     state =
       evidence.manifest?.state ?? ManifestState(group: vote.group, incarnation: vote.incarnation)
     lastEditNumber = max(evidence.manifest?.lastEditNumber ?? 0, evidence.highestReferencedEdit)
+    let start = LogPosition(term: state.previousTerm, index: state.previousIndex)
+    let isCovered = start.index < snapshot.index || start == snapshot
+    self.boundary = isCovered && start.index > boundary.index ? start : boundary
     do throws(StorageError) {
       try recover(snapshot, directory)
+      if fallbackVote != nil { try skipGaps(before: snapshot, directory) }
     } catch {
       throw RecoveryError(error)
     }
@@ -99,7 +109,7 @@ package struct MemberLog: Sendable {
     else {
       recordLoss(upperBound: nil)
       state.boots = [Boot(afterLosing: state.boots, vote: vote)]
-      return try rebuild(from: snapshot, directory)
+      return try rebuild(from: boundary, directory)
     }
     try recoverActiveSegment(active, directory)
     let stored = Self.terms(of: sources)
@@ -109,7 +119,7 @@ package struct MemberLog: Sendable {
       snapshot.index > start.index || snapshot == start
     else {
       recordLoss(upperBound: max(stored.last, start))
-      return try rebuild(from: snapshot, directory)
+      return try rebuild(from: boundary, directory)
     }
     terms = stored
     terms.compact(through: start.index)
@@ -202,11 +212,26 @@ package struct MemberLog: Sendable {
 
   // MARK: Without a manifest
 
-  /// Builds a log from the segment files that continue `snapshot` without a gap.
+  /// Restarts a rebuilt log after each gap in the retained entries, until it contains `snapshot`.
+  /// This gives up retained entries to save later ones, so only quorum recovery may do it.
+  private mutating func skipGaps(before snapshot: LogPosition, _ directory: any StorageDirectory)
+    throws(StorageError)
+  {
+    let headers =
+      evidence.segments.map { $0.record.header(group: state.group) }
+      + evidence.unlistedFiles.compactMap(\.scan?.header)
+    let starts = headers.map { LogPosition(term: $0.previousTerm, index: $0.previousIndex) }
+    while isRebuilt, !terms.contains(snapshot) {
+      let later = starts.filter { $0.index > terms.lastIndex && $0.index < snapshot.index }
+      try rebuild(from: later.min() ?? snapshot, directory)
+    }
+  }
+
+  /// Builds a log from the segment files that continue `start` without a gap.
   ///
   /// A segment is added only if the log contains the index and term that precede it. The result may
   /// be an earlier state of the log, which the loss record makes safe.
-  private mutating func rebuild(from snapshot: LogPosition, _ directory: any StorageDirectory)
+  private mutating func rebuild(from start: LogPosition, _ directory: any StorageDirectory)
     throws(StorageError)
   {
     var candidates = evidence.segments.filter { $0.fileBytes != nil && $0.header != .otherSegment }
@@ -219,16 +244,16 @@ package struct MemberLog: Sendable {
         SegmentRecord(header: header, localSequence: name.sequence, capacity: file.file.size))
     }
     (sources, copy, isRebuilt) = ([], nil, true)
-    terms = TermTable(firstIndex: snapshot.index + 1, previousTerm: snapshot.term)
+    terms = TermTable(firstIndex: start.index + 1, previousTerm: start.term)
     for record in candidates.sorted(by: {
       ($0.firstIndex, $0.sequence) < ($1.firstIndex, $1.sequence)
     }) {
-      let join = max(record.previousIndex, snapshot.index)
+      let join = max(record.previousIndex, start.index)
       guard let term = terms.term(at: join) else { break }
       let found = try reconstruct(record, directory)
       if record.origin == nil { lastEditNumber = max(lastEditNumber, found.manifestEdit) }
       guard found.terms.term(at: join) == term, found.terms.last > terms.last else { continue }
-      sources.removeAll { $0.firstIndex > join || join == snapshot.index }
+      sources.removeAll { $0.firstIndex > join || join == start.index }
       if let previous = sources.popLast(), let end = previous.end {
         sources.append(
           previous.abandoned(at: end.clamped(before: join + 1, previousTerm: previous.previousTerm))

@@ -90,10 +90,12 @@ struct RecoverQuorum: ParsableCommand {
       let recovery = try QuorumRecovery(from: directory)
       let member = try findMember(in: recovery)
       printSummary(recovery, member)
+      let losses = [recovery.retainedLoss, recovery.loss].compactMap(\.self)
+      let acceptOptions = losses.map { " --accept-loss \($0.argumentValue)" }.joined()
       guard let into else {
         var options = "--into DIRECTORY"
         if member == nil { options += " --id ID --address HOST:PORT" }
-        if let loss = recovery.loss { options += " --accept-loss \(loss.argumentValue)" }
+        options += acceptOptions
         print("Dry run: nothing was changed. Add \(options) to create the new cluster.")
         return .clean
       }
@@ -102,11 +104,12 @@ struct RecoverQuorum: ParsableCommand {
           .usage, "\(data.path) no longer records the node's ID and address; add --id and --address"
         )
       }
-      if let loss = recovery.loss, !acceptLoss.map(\.loss).cover([loss]) {
+      if !acceptLoss.map(\.loss).cover(losses) {
+        let loss = losses.map(\.description).joined(separator: " and ")
         throw CommandFailure(
           .corrupt,
           "nothing was created because the new cluster would discard \(loss); recover from "
-            + "another member, or retry with --accept-loss \(loss.argumentValue)")
+            + "another member, or retry with\(acceptOptions)")
       }
       let target = FilePath(into).lexicallyNormalized()
       let group = try createCluster(recovery, id, at: peerAddress, in: target)
@@ -162,6 +165,9 @@ struct RecoverQuorum: ParsableCommand {
       """)
     for finding in recovery.survivor.findings { print("finding             \(finding)") }
     for range in recovery.unreadable { print("unreadable          \(range)") }
+    if let loss = recovery.retainedLoss {
+      print("loss to accept      retained \(loss), because the last of them is unreadable")
+    }
     if let loss = recovery.loss {
       let reason = recovery.openEndedLossReason ?? "entry \(loss.first) is unreadable"
       print("loss to accept      \(loss), because \(reason)")
