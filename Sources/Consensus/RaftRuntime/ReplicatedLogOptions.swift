@@ -30,4 +30,7 @@ package struct ReplicatedLogOptions: Sendable {
 
   /// The address on which this node listens, or nil if `peers` does not include this node.
   var localAddress: PeerAddress? { peers.first { $0.id == id } }
+
+  /// False for a single node that runs without an address.
+  var usesNetwork: Bool { !peers.isEmpty || !join.isEmpty }
 }

@@ -105,9 +105,11 @@ final class NodeStartup: @unchecked Sendable {
   func acceptedHandshake(from peer: PeerIdentity) { advanceBootstrap { $0.receive(peer) } }
 
   private func bootstrap(_ file: BootstrapFile) {
+    // A bootstrap that began without an address also resumes without one.
+    let isAlone = !options.usesNetwork || file.initialConfiguration?[options.id]?.address == ""
+    let members = isAlone ? [(options.id, "")] : options.peers.map { ($0.id, $0.address) }
     do throws(BootstrapError) {
-      var bootstrap = try ClusterBootstrap(
-        options.id, peers: options.peers.map { ($0.id, $0.address) }, file: file)
+      var bootstrap = try ClusterBootstrap(options.id, peers: members, file: file)
       let effects = bootstrap.start()
       state = .bootstrapping(bootstrap, file)
       peers.listen(as: bootstrap.identity)
@@ -235,6 +237,12 @@ final class NodeStartup: @unchecked Sendable {
         .invalidOptions,
         "\(options.path) is the directory of node \(owner.id), but this is node \(options.id); "
           + "start each node with its own directory")
+    }
+    guard options.usesNetwork || members.map(\.id) == [options.id] else {
+      return fail(
+        .invalidOptions,
+        "the node in \(options.path) belongs to a cluster with other members, so it needs an "
+          + "address; start it with its own address in the peer list")
     }
     complete(.success(member))
   }

@@ -58,6 +58,11 @@ final class MembershipCoordinator: @unchecked Sendable {
   func submit(_ change: ClusterChange, status: Status, _ reply: Reply<LogPosition>) {
     do throws(ReplicatedLogError) {
       switch change {
+      case .add where localAddress == nil, .reconfigure where localAddress == nil:
+        throw ReplicatedLogError(
+          .invalidRequest,
+          "this node needs an address before the cluster can grow; restart it with its own address "
+            + "in the peer list")
       case .add(let address, let suffrage, let replaced):
         try add(
           PendingMember(address: address, suffrage: suffrage, replaced: replaced, reply: reply),
@@ -87,7 +92,20 @@ final class MembershipCoordinator: @unchecked Sendable {
 
   private func propose(_ change: MembershipChange, _ reply: Reply<LogPosition>) {
     let id = proposals.registerChange { reply.complete($0.result) }
-    context.step(.changeMembers(id, change))
+    context.step(.changeMembers(id, recordingLocalAddress(in: change)))
+  }
+
+  /// Adds this node's address to `change` if the node bootstrapped the cluster without one.
+  private func recordingLocalAddress(in change: MembershipChange) -> MembershipChange {
+    guard let localAddress, let member = context.stage.member,
+      member.node.status.configuration.configuration[localID]?.address == ""
+    else { return change }
+    let update = [MemberChange.address(localID, localAddress.address)]
+    return switch change {
+    case .change(let changes): .change(update + changes)
+    case .joint(let changes, let transition): .joint(update + changes, transition)
+    case .leaveJoint: change
+    }
   }
 
   func shutdown() { pending.take()?.reply.fail(.stopped) }

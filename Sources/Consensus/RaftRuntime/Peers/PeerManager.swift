@@ -10,6 +10,7 @@ import RaftNode
 final class PeerManager: @unchecked Sendable {
   private let host: any NodeHost
   private let localAddress: PeerAddress?
+  private let usesNetwork: Bool
   private var identity: PeerIdentity
   private(set) var acceptedGroup: UID?
   private var isListening = false
@@ -24,6 +25,7 @@ final class PeerManager: @unchecked Sendable {
   init(_ options: ReplicatedLogOptions, host: any NodeHost) {
     self.host = host
     localAddress = options.localAddress
+    usesNetwork = options.usesNetwork
     identity = PeerIdentity(id: options.id, incarnation: UID(high: 0, low: 0))
     addresses = AddressBook(of: options.id, hints: options.peers)
   }
@@ -36,7 +38,7 @@ final class PeerManager: @unchecked Sendable {
   /// Uses `identity` in future handshakes. The first call also starts listening and connecting.
   func listen(as identity: PeerIdentity) {
     self.identity = identity
-    guard !isListening else { return }
+    guard usesNetwork, !isListening else { return }
     guard let localAddress else {
       let message = "the peer list does not include this node (ID \(identity.id)); add its address"
       context?.finish(NodeError(code: .invalidOptions, message: message))
