@@ -8,12 +8,12 @@ func cancellable<Value>(
   when shouldCancel: @escaping @Sendable () async -> Bool
 ) async -> Result<Value, any Error> {
   let operation = ScopedOperation<Value>()
-  let actor = isolation
   await withoutActuallyEscaping(body) { body in
-    operation.body = body
+    nonisolated(unsafe) let body = body
+    operation.body = unsafe body
     await withTaskGroup(of: Bool.self) { group in
       group.addTask {
-        await operation.run(on: actor)
+        await operation.run(on: isolation)
         return true
       }
       group.addTask { await shouldCancel() }
