@@ -101,6 +101,18 @@ extension Bytes: RandomAccessCollection {
   ) rethrows -> Result? {
     try unsafe span.withUnsafeBytes { try unsafe $0.withMemoryRebound(to: UInt8.self, body) }
   }
+
+  // swift-format-ignore: NoLeadingUnderscores
+  /// Lets `Array` copy the bytes in bulk. It does not use `withContiguousStorageIfAvailable`.
+  public func _copyContents(
+    initializing buffer: UnsafeMutableBufferPointer<UInt8>
+  ) -> (IndexingIterator<Bytes>, Int) {
+    precondition(buffer.count >= count, "the destination is too small")
+    unsafe span.withUnsafeBytes {
+      unsafe UnsafeMutableRawBufferPointer(buffer).copyMemory(from: $0)
+    }
+    return (Bytes().makeIterator(), count)
+  }
 }
 
 extension Bytes: Hashable {
