@@ -231,7 +231,7 @@ private final class ReadPausingFile: ForwardingFile {
   @Test func entryStreamDiscardsTruncatedReadAhead() async throws {
     let log = try SegmentedLog.open(SharedDisk(), options: smallSegments(), seed: 1)
     for i in 1...10 { try await log.append(Bytes("entry \(i)")) }
-    var entries = log.entries(from: 1).makeAsyncIterator()
+    var entries = log.follow(from: .index(1)).makeAsyncIterator()
     var texts: [String] = []
     for _ in 1...2 { texts.append(try #require(try await entries.next()).payload.text) }
     try await log.truncate(after: 5)
@@ -248,8 +248,8 @@ private final class ReadPausingFile: ForwardingFile {
     let (delivered, continuation) = AsyncStream<Void>.makeStream()
     // The reader may or may not be waiting for entry 11 when the truncation happens.
     let reading = Task {
-      var seen: [Entry] = []
-      for try await entry in log.entries(from: first) {
+      var seen: [LogEntry<Bytes>] = []
+      for try await entry in log.follow(from: .index(first)) {
         seen.append(entry)
         if entry.payload.text == "entry 10" { continuation.yield() }
         if entry.payload.text == "new 9" { break }

@@ -121,7 +121,7 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
   @Test func entryStreamDeliversNewEntriesUntilClose() async throws {
     let log = try SegmentedLog.open(directory.path, options: smallSegments())
     try await log.append(contentsOf: payloads(1...3))
-    var reader = log.entries(from: 2).makeAsyncIterator()
+    var reader = log.follow(from: .index(2)).makeAsyncIterator()
     for i in 2...3 { #expect(try await reader.next()?.index == LogIndex(i)) }
     // The reader has caught up, so each read now races with the append of its entry.
     for i in 4...20 {
@@ -137,7 +137,7 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
   @Test func cancelledEntryStreamThrowsCancelled() async throws {
     let log = try SegmentedLog.open(directory.path, options: smallSegments())
     let reading = Task {
-      for try await _ in log.entries(from: 1) {}
+      for try await _ in log.follow(from: .index(1)) {}
     }
     reading.cancel()
     let error = await #expect(throws: LogError.self) { try await reading.value }
@@ -178,7 +178,7 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     let log = try SegmentedLog.open(directory.path, options: smallSegments())
     for i in 1...60 { try await log.append(Bytes("entry \(i)")) }
     let before = log.status
-    try await log.compact(through: 50)
+    try await log.trim(before: 51)
     #expect(log.firstIndex == 51)
     #expect(log.term(at: 50) == 0)
     #expect(log.status.segmentCount < before.segmentCount)
@@ -326,7 +326,7 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     #expect(throws: LogError.self) { try log.read(4) }
     #expect(throws: LogError.self) { try log.read(0) }
     await #expect(throws: LogError.self) { try await log.truncate(after: 9) }
-    await #expect(throws: LogError.self) { try await log.compact(through: 4) }
+    await #expect(throws: LogError.self) { try await log.trim(before: 5) }
     try await log.close()
     await #expect(throws: LogError.self) { try await log.append(Bytes("late")) }
   }
@@ -361,7 +361,7 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     #expect(try log.read(acknowledged).payload.text == "entry \(acknowledged)")
     // Votes and compaction still work on a full disk, and compaction frees space.
     try await log.save(HardState(term: 1, vote: 1))
-    try await log.compact(through: acknowledged - 1)
+    try await log.trim(before: acknowledged)
     #expect(try await log.append(Bytes("resumed")) == acknowledged + 1)
     try await log.close()
     let reopened = try SegmentedLog.open(disk, options: smallSegments(), seed: 2)
@@ -379,7 +379,7 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     }
     #expect(failure?.code == .quotaExceeded)
     #expect(log.status.diskBytes <= 200 << 10)
-    try await log.compact(through: log.durableIndex)
+    try await log.trim(before: log.durableIndex + 1)
     try await log.append(Bytes("resumed"))
     try await log.close()
   }

@@ -1,4 +1,4 @@
-import LogFormat
+public import LogFormat
 public import LogIO
 public import LogRecovery
 
@@ -28,7 +28,7 @@ public struct LogError: Error, Sendable {
     /// Acknowledged entries are safe. Appends succeed again once space is available, without
     /// reopening the log.
     public static let diskFull = Code(description: "diskFull")
-    /// The request needs more disk space than `EngineOptions.bytesMax` allows. Compact the log to
+    /// The request needs more disk space than `EngineOptions.bytesMax` allows. Trim the log to
     /// free space.
     public static let quotaExceeded = Code(description: "quotaExceeded")
     /// A write or sync failed, or a required file became inaccessible. The log rejects all further
@@ -40,7 +40,8 @@ public struct LogError: Error, Sendable {
     public static let poisoned = Code(description: "poisoned")
     /// A payload is larger than `EngineOptions.entryBytesMax`.
     public static let entryTooLarge = Code(description: "entryTooLarge")
-    /// The requested entry was removed by compaction.
+    /// The requested entry was trimmed, or a snapshot covers the entry to truncate. See
+    /// `LogError.firstIndex`.
     public static let compacted = Code(description: "compacted")
     /// An index or term is outside the valid range, or an append contains no entries.
     public static let outOfRange = Code(description: "outOfRange")
@@ -58,7 +59,7 @@ public struct LogError: Error, Sendable {
     public static let invalidOptions = Code(description: "invalidOptions")
     /// Recovery or a read detected corrupt data. For recovery, `LogError.findings` has the details.
     public static let corrupt = Code(description: "corrupt")
-    /// A required segment is missing, or neither copy of the manifest is usable.
+    /// A required segment or snapshot is missing, or neither copy of the manifest is usable.
     public static let lost = Code(description: "lost")
     /// The log was written in a newer format than this version supports.
     public static let unsupported = Code(description: "unsupported")
@@ -69,6 +70,9 @@ public struct LogError: Error, Sendable {
     public static let noLog = Code(description: "noLog")
     /// The directory contains unrelated files and no log.
     public static let notALogDirectory = Code(description: "notALogDirectory")
+    /// The application's code failed to encode or decode an entry or a snapshot. See
+    /// `LogError.index` and `LogError.underlyingError`.
+    public static let codec = Code(description: "codec")
     /// A system call failed without poisoning the log. See `LogError.storageError`.
     public static let storage = Code(description: "storage")
   }
@@ -80,12 +84,19 @@ public struct LogError: Error, Sendable {
     let message: String
     let storageError: StorageError?
     let findings: [Finding]
+    let index: LogIndex?
+    let underlyingError: (any Error)?
 
-    init(_ code: Code, _ message: String, _ storageError: StorageError?, _ findings: [Finding]) {
+    init(
+      _ code: Code, _ message: String, _ storageError: StorageError?, _ findings: [Finding],
+      index: LogIndex? = nil, underlyingError: (any Error)? = nil
+    ) {
       self.code = code
       self.message = message
       self.storageError = storageError
       self.findings = findings
+      self.index = index
+      self.underlyingError = underlyingError
     }
   }
 
@@ -101,12 +112,33 @@ public struct LogError: Error, Sendable {
   public var storageError: StorageError? { content.storageError }
   /// The recovery findings that prevented the log from opening. Empty for other errors.
   public var findings: [Finding] { content.findings }
+  /// For `compacted`, the first index that can still be read or, for a truncation, deleted.
+  public var firstIndex: LogIndex? { code == .compacted ? content.index : nil }
+  /// For `codec`, the index of the entry or snapshot. An entry that failed to encode has none.
+  public var index: LogIndex? { code == .codec ? content.index : nil }
+  /// For `codec`, the error that the application's code threw.
+  public var underlyingError: (any Error)? { content.underlyingError }
 
   /// Creates an error from a code, a human-readable message and optional details.
   public init(
     _ code: Code, _ message: String, storageError: StorageError? = nil, findings: [Finding] = []
   ) {
     content = Content(code, message, storageError, findings)
+  }
+
+  /// Creates a `compacted` error.
+  init(compacted message: String, firstIndex: LogIndex) {
+    content = Content(.compacted, message, nil, [], index: firstIndex)
+  }
+
+  /// Creates a `codec` error.
+  init(codec error: any Error, _ message: String, index: LogIndex? = nil) {
+    content = Content(.codec, "\(message): \(error)", nil, [], index: index, underlyingError: error)
+  }
+
+  /// The error for a task that was cancelled before its request was accepted.
+  static var cancelledEarly: LogError {
+    LogError(.cancelled, "the task was cancelled; the log was not modified")
   }
 
   /// Classifies the error of a disk job as `diskFull` or `poisoned`.

@@ -30,10 +30,10 @@ public struct LogStatus: Sendable {
 /// A write-ahead log stored as segment files in one directory.
 ///
 /// ```swift
-/// let log = try SegmentedLog.open("data")
-/// let index = try await log.append(Bytes("hello"))
-/// print(try log.read(index).payload.text)
-/// try await log.close()
+/// try await SegmentedLog.withLog(at: "data") { log in
+///   try await log.append("hello".utf8)
+///   for try await entry in log.entries() { print(entry.index, entry.payload.text) }
+/// }
 /// ```
 ///
 /// Entries have consecutive indices, starting at 1. Each entry also has a Raft term, which
@@ -60,18 +60,21 @@ public struct LogStatus: Sendable {
 ///
 /// - `poisoned` after a failed write or sync. All pending and later changes fail too.
 /// - `closed` after a call to `close()`.
-/// - `cancelled` if the task is cancelled while waiting. The request may still take effect.
+/// - `cancelled` if the task is cancelled while waiting. The request may still take effect. An
+///   append from a task that is already cancelled appends nothing.
 ///
 /// Appends and truncations can also fail with `diskFull`, with `quotaExceeded`, or with `storage`
 /// if a new segment cannot be created. These errors fail all queued appends and truncations, but
 /// the log remains usable.
 public final class SegmentedLog: Sendable {
   let driver: LogDriver
+  let snapshots: StandaloneSnapshots
   private let reader: SegmentedLogReader
   /// The conditions, such as torn writes, that recovery found and handled when opening the log.
   public let findings: [Finding]
 
-  private init(driver: LogDriver, findings: [Finding]) {
+  private init(driver: LogDriver, snapshots: StandaloneSnapshots, findings: [Finding]) {
+    self.snapshots = snapshots
     self.driver = driver
     self.findings = findings
     reader = SegmentedLogReader(driver)
@@ -81,9 +84,49 @@ public final class SegmentedLog: Sendable {
 
   // MARK: Opening and closing
 
+  /// Opens the log in a directory, calls `body`, and closes the log even if `body` throws.
+  ///
+  /// - Throws: The error of `body`, or else any error of `open(at:options:)` or `close()`.
+  public static func withLog<Result>(
+    at path: String, options: LogOptions = LogOptions(),
+    _ body: (SegmentedLog) async throws -> Result
+  ) async throws -> Result {
+    let log = try await open(at: path, options: options)
+    let result: Result
+    do {
+      result = try await body(log)
+    } catch {
+      try? await log.close()
+      throw error
+    }
+    try await log.close()
+    return result
+  }
+
+  /// Opens a log whose entries `codec` converts, calls `body`, and closes the log.
+  ///
+  /// - Throws: The same errors as `withLog(at:options:_:)`.
+  public static func withLog<Value, Result>(
+    at path: String, codec: LogCodec<Value>, options: LogOptions = LogOptions(),
+    _ body: (TypedLog<Value>) async throws -> Result
+  ) async throws -> Result {
+    try await withLog(at: path, options: options) { try await body(TypedLog($0, codec: codec)) }
+  }
+
+  /// Opens the log in a directory, running recovery on a background thread.
+  ///
+  /// - Returns: The open log. Call `close()` when you no longer need it.
+  /// - Throws: The same errors as `open(_:options:)`.
+  public static func open(
+    at path: String, options: LogOptions = LogOptions()
+  ) async throws(LogError) -> SegmentedLog {
+    try await BlockingQueue().run { () throws(LogError) in try open(path, options: options) }
+  }
+
   /// Opens the log in a directory, recovering it from a crash if necessary.
   ///
-  /// This method blocks the calling thread until recovery is complete.
+  /// This method blocks the calling thread until recovery is complete. In a task, use
+  /// `open(at:options:)`.
   ///
   /// - Parameters:
   ///   - path: The path of the directory. By default, a missing directory or log is created.
@@ -128,9 +171,20 @@ public final class SegmentedLog: Sendable {
       directory, options: options.engine, group: options.group, seed: seed)
     let reporter = StorageReporter(options.logger)
     let plan: RecoveryPlan
+    var selector: SnapshotSelector<SnapshotName>?
+    var findings: [Finding]
     do {
       plan = try LogOpener.open(
-        directory, options: options.engine, group: options.group, seed: seed, reporter: reporter)
+        directory, options: options.engine, group: options.group, seed: seed, reporter: reporter
+      ) { log throws(LogError) in selector = try StandaloneSnapshots.select(for: log, in: directory)
+      }
+      findings = plan.findings
+      for var finding in selector?.findings ?? [] {
+        finding.action = StandaloneSnapshots.fallbackAction
+        reporter.report(finding)
+        findings.append(finding)
+      }
+      try selector?.quarantineCorruptSnapshots(in: directory)
     } catch {
       lock.release()
       throw error
@@ -142,7 +196,11 @@ public final class SegmentedLog: Sendable {
     let engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
     let driver = LogDriver(engine: engine, directory: directory, lock: lock, reporter: reporter)
     try driver.start()
-    return SegmentedLog(driver: driver, findings: plan.findings)
+    let snapshots = StandaloneSnapshots(
+      driver, newest: selector?.newest, seed: random.next(), reporter: reporter)
+    let log = SegmentedLog(driver: driver, snapshots: snapshots, findings: findings)
+    try snapshots.recover()
+    return log
   }
 
   private static func requireLog(_ directory: any StorageDirectory) throws(LogError) {
@@ -159,7 +217,7 @@ public final class SegmentedLog: Sendable {
     }
   }
 
-  /// Completes pending requests, syncs the log, and records a clean shutdown.
+  /// Completes pending requests and snapshots, syncs the log, and records a clean shutdown.
   ///
   /// The log releases its directory lock even if this method throws. Calling it again is harmless,
   /// and cancelling the task does not interrupt it.
@@ -169,23 +227,19 @@ public final class SegmentedLog: Sendable {
   ///
   /// - Throws: `LogError` with `poisoned` if the log could not shut down cleanly.
   public func close() async throws(LogError) {
-    let result: Result<Void, LogError>
-    do throws(LogError) {
-      let ticket = try driver.request { engine throws(LogError) in try engine.close() }
-      result = await withCheckedContinuation { driver.wait(.task($0), for: .completed(ticket)) }
-    } catch {
-      result = .failure(error)
+    defer { withExtendedLifetime(self) {} }
+    try await snapshots.queue.run { [driver] () throws(LogError) in
+      defer { driver.stop() }
+      try driver.performBlocking { engine throws(LogError) in try engine.close() }
     }
-    driver.stop()
-    try result.get()
   }
 
   // MARK: Appending
 
   /// Appends an entry and waits until it is as durable as the sync mode requires.
   ///
-  /// Entries that arrive while a sync is in flight share the next sync. If the task is cancelled,
-  /// the entry may still be appended.
+  /// Entries that arrive while a sync is in flight share the next sync. If the task is cancelled
+  /// during the call, the entry may still be appended.
   ///
   /// - Parameters:
   ///   - payload: The contents of the entry. May be empty.
@@ -222,6 +276,25 @@ public final class SegmentedLog: Sendable {
     let receipt = try await enqueue(payloads, kind: kind, term: term)
     try await wait(for: .completed(receipt.ticket))
     return receipt.indices
+  }
+
+  /// Appends any sequence of bytes, such as `Data` or a string's `utf8`, as one entry.
+  @discardableResult
+  public func append(
+    _ payload: some Sequence<UInt8>, kind: EntryKind = .data, term: Term? = nil
+  ) async throws(LogError) -> LogIndex {
+    try await append(Bytes(payload), kind: kind, term: term)
+  }
+
+  /// Appends one entry for each of one or more sequences of bytes. A crash or a full disk can leave
+  /// only a prefix of them in the log.
+  @discardableResult
+  public func append(
+    contentsOf payloads: some Sequence<some Sequence<UInt8>>, kind: EntryKind = .data,
+    term: Term? = nil
+  ) async throws(LogError) -> ClosedRange<LogIndex> {
+    let payloads: [Bytes] = payloads.map { Bytes($0) }
+    return try await append(contentsOf: payloads, kind: kind, term: term)
   }
 
   /// Appends consecutive entries, blocking until they are as durable as the sync mode requires.
@@ -270,6 +343,7 @@ public final class SegmentedLog: Sendable {
     _ payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil, expecting: LogIndex? = nil
   ) async throws(LogError) -> AppendReceipt {
     while true {
+      if Task.isCancelled { throw .cancelledEarly }
       if let receipt = try tryEnqueue(payloads, kind: kind, term: term, expecting: expecting) {
         return receipt
       }
@@ -317,7 +391,7 @@ public final class SegmentedLog: Sendable {
     return try driver.append(entries)
   }
 
-  // MARK: Truncating, compacting and syncing
+  // MARK: Truncating, trimming and syncing
 
   /// Deletes all entries after an index.
   ///
@@ -326,10 +400,13 @@ public final class SegmentedLog: Sendable {
   ///
   /// - Parameter index: The index of the last entry to keep. Pass `firstIndex - 1` to delete all
   ///   entries.
-  /// - Throws: `LogError` with `compacted` if `index` is less than `firstIndex - 1`, or
-  ///   `outOfRange` if it is greater than `appendedIndex`.
+  /// - Throws: `LogError` with `compacted` if `index` is less than `firstIndex - 1` or
+  ///   `snapshotIndex`, or `outOfRange` if it is greater than `appendedIndex`.
   public func truncate(after index: LogIndex) async throws(LogError) {
-    try await perform { engine throws(LogError) in try engine.truncate(after: index) }
+    try await perform { engine throws(LogError) in
+      try snapshots.validateTruncation(after: index)
+      return try engine.truncate(after: index)
+    }
   }
 
   /// Replaces all entries after an index with new entries.
@@ -356,24 +433,32 @@ public final class SegmentedLog: Sendable {
   public func replace(
     after index: LogIndex, with payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) async throws(LogError) -> ClosedRange<LogIndex> {
+    if Task.isCancelled { throw .cancelledEarly }
     let receipt = try driver.request { engine throws(LogError) in
-      try engine.replace(after: index, with: payloads, kind: kind, term: term)
+      try snapshots.validateTruncation(after: index)
+      return try engine.replace(after: index, with: payloads, kind: kind, term: term)
     }
     try await wait(for: .completed(receipt.ticket))
     return receipt.indices
   }
 
-  /// Deletes all entries up to and including an index.
+  /// Deletes all entries before an index.
   ///
-  /// The compaction is atomic, and durable when this method returns, regardless of the sync mode.
-  /// Disk space is freed in the background, by deleting segments that contain only compacted
-  /// entries. The active segment is never deleted.
+  /// The trim is atomic, and durable when this method returns, regardless of the sync mode. Disk
+  /// space is freed in the background, by deleting segments that contain only trimmed entries. The
+  /// active segment is never deleted.
   ///
-  /// - Parameter index: The index of the last entry to delete. An index before `firstIndex` has no
+  /// - Parameter index: The index of the first entry to keep. An index up to `firstIndex` has no
   ///   effect.
-  /// - Throws: `LogError` with `outOfRange` if `index` is greater than `durableIndex`.
-  public func compact(through index: LogIndex) async throws(LogError) {
-    try await perform { engine throws(LogError) in try engine.compact(through: index) }
+  /// - Throws: `LogError` with `outOfRange` if `index` is greater than `appendedIndex + 1`, or if
+  ///   the log has a snapshot that does not cover the deleted entries.
+  public func trim(before index: LogIndex) async throws(LogError) {
+    let last = max(index, 1) - 1
+    if last > durableIndex { try await sync() }
+    try await perform { engine throws(LogError) in
+      try snapshots.validateTrim(through: last)
+      return try engine.compact(through: last)
+    }
   }
 
   /// Stores the Raft term and vote atomically.
@@ -403,6 +488,12 @@ public final class SegmentedLog: Sendable {
 
   // MARK: State
 
+  /// The indices of the entries that can be read, which are written but not necessarily durable.
+  public var bounds: LogBounds {
+    driver.state.withLock {
+      LogBounds(firstIndex: $0.engine.firstIndex, lastIndex: $0.engine.writtenIndex)
+    }
+  }
   /// The index of the first entry, or `appendedIndex + 1` if the log is empty.
   public var firstIndex: LogIndex { driver.state.withLock { $0.engine.firstIndex } }
   /// The index of the last accepted entry, which may not be written yet. It is 0 for a new log.
@@ -443,46 +534,59 @@ public final class SegmentedLog: Sendable {
   /// - Throws: `LogError` with `compacted` if the entry was compacted, `outOfRange` if it has not
   ///   been written, `corrupt` if verification fails, or `storage` if I/O fails.
   public func read(_ index: LogIndex) throws(LogError) -> Entry {
-    try reader.read(from: index, to: index, bytesMax: .max)[0]
+    Self.detach(try read(index...index, bytesMax: .max)[0])
   }
 
-  /// Reads consecutive entries and verifies their checksums.
+  /// Reads consecutive entries, including their kinds, and verifies their checksums.
   ///
-  /// The result reflects one state of the log, even during a concurrent truncation. Payloads share
-  /// the read buffer, so retaining one payload retains the entire buffer. This method may block the
-  /// calling thread on disk I/O.
+  /// The result reflects one state of the log, even during a concurrent truncation. This method may
+  /// block the calling thread on disk I/O.
   ///
   /// - Parameters:
-  ///   - range: The indices to read. The upper bound may be past the end of the log.
+  ///   - index: The index of the first entry.
   ///   - bytesMax: The maximum total payload size in bytes. The default is 1 MiB. The first entry
   ///     is returned even if it is larger.
-  /// - Returns: At least one entry, starting at the lower bound of `range`.
-  /// - Throws: The same errors as `read(_:)`.
-  public func read(
+  /// - Returns: The entries, or none if `index` is past the end of the log.
+  /// - Throws: `LogError` with `compacted`, `corrupt` or `storage`, like `read(_:)`.
+  public func read(from index: LogIndex, bytesMax: Int = 1 << 20) throws(LogError) -> [Entry] {
+    do throws(LogError) {
+      return try read(max(index, 1)...LogIndex.max, bytesMax: max(bytesMax, 0)).map(Self.detach)
+    } catch {
+      guard error.code == .outOfRange else { throw error }
+      return []
+    }
+  }
+
+  /// Reads at least one entry from the start of `range`. The payloads share the read buffer.
+  package func read(
     _ range: ClosedRange<LogIndex>, bytesMax: Int = 1 << 20
   ) throws(LogError) -> [Entry] {
     try reader.read(from: range.lowerBound, to: range.upperBound, bytesMax: bytesMax)
   }
 
-  /// Returns a sequence that reads the existing entries and then waits for new ones.
+  private static func detach(_ entry: Entry) -> Entry {
+    Entry(index: entry.index, term: entry.term, kind: entry.kind, payload: entry.payload.detached)
+  }
+
+  /// Returns the entries that exist when the iteration begins. The sequence never waits for more.
   ///
-  /// ```swift
-  /// for try await entry in log.entries(from: log.firstIndex) {
-  ///   print(entry.index, entry.payload.text)
-  /// }
-  /// ```
+  /// See `LogEntries` for the effects of truncating and trimming.
+  public func entries(from position: ReadPosition = .earliest) -> LogEntries<Bytes> {
+    TypedLog(self, codec: .bytes).entries(from: position)
+  }
+
+  /// Returns the existing entries and then waits for new ones.
   ///
-  /// See `LogEntries` for the effects of truncation and compaction.
-  ///
-  /// - Parameter index: The index of the first entry to deliver.
-  /// - Returns: A sequence that ends when the log is closed and all entries have been delivered.
-  public func entries(from index: LogIndex) -> LogEntries {
-    LogEntries(log: self, startIndex: index)
+  /// The sequence ends after the last entry of a closed log, or as soon as the task's
+  /// `ServiceGroup` shuts it down gracefully. See `LogEntries` for the effects of truncating and
+  /// trimming.
+  public func follow(from position: ReadPosition = .earliest) -> LogEntries<Bytes> {
+    TypedLog(self, codec: .bytes).follow(from: position)
   }
 
   // MARK: Waiting
 
-  func wait(for condition: WaitCondition) async throws(LogError) {
+  private func wait(for condition: WaitCondition) async throws(LogError) {
     let registration = Mutex<WaiterTable.Registration?>(nil)
     let result = await withTaskCancellationHandler {
       await withCheckedContinuation {
@@ -497,97 +601,5 @@ public final class SegmentedLog: Sendable {
       if let registered = registration.withLock({ $0 }) { driver.cancel(registered) }
     }
     try result.get()
-  }
-}
-
-/// An asynchronous sequence that tails a `SegmentedLog`.
-///
-/// The sequence delivers each entry once it is written, which may be before it is durable.
-/// Iteration throws `LogError` with `compacted` if the next entry has been compacted.
-///
-/// ## Truncation
-///
-/// After `SegmentedLog.truncate(after:)` returns, the sequence delivers none of the deleted
-/// entries, even if it has buffered them. If it has already delivered some of them, it rewinds and
-/// delivers their replacements.
-///
-/// To detect a rewind, watch for an entry whose index repeats or decreases. Then discard the
-/// entries that you received earlier with that index or a higher one. The sequence may rewind
-/// further than the truncation requires, but never past its starting index.
-public struct LogEntries: AsyncSequence, Sendable {
-  /// The type of the values that the sequence delivers.
-  public typealias Element = Entry
-  let log: SegmentedLog
-  let startIndex: LogIndex
-
-  /// Creates an iterator positioned at the sequence's starting index.
-  public func makeAsyncIterator() -> Iterator { Iterator(log: log, startIndex: startIndex) }
-
-  /// An iterator that buffers up to 1 MiB of payloads, or a single larger entry. It reads from disk
-  /// on the calling thread.
-  public struct Iterator: AsyncIteratorProtocol {
-    private let log: SegmentedLog
-    private let history: TruncationHistory
-    private let startIndex: LogIndex
-    /// The index of the next entry to deliver.
-    private var next: LogIndex
-    private var buffer: [Entry] = []
-    private var position = 0
-    /// The log's truncation count when the iterator last checked for truncations.
-    private var truncationCount: Int
-
-    init(log: SegmentedLog, startIndex: LogIndex) {
-      self.log = log
-      self.startIndex = startIndex
-      history = log.driver.state.withLock { $0.engine.truncationHistory }
-      truncationCount = history.count
-      next = startIndex
-    }
-
-    /// Waits for the next entry and returns it, or returns `nil` at the end of a closed log.
-    public mutating func next() async throws(LogError) -> Entry? {
-      rewindIfTruncated()
-      while position == buffer.count {
-        do {
-          try await log.wait(for: .readable(next, truncations: truncationCount))
-        } catch  where error.code == .closed {
-          return nil
-        }
-        try fill()
-        rewindIfTruncated()
-      }
-      defer { position += 1 }
-      next = buffer[position].index + 1
-      return buffer[position]
-    }
-
-    /// Waits for the next entry and returns it, or returns `nil` at the end of a closed log.
-    public mutating func next(
-      isolation actor: isolated (any Actor)?
-    ) async throws(LogError) -> Entry? {
-      try await next()
-    }
-
-    /// Refills the buffer. A concurrent truncation may leave it empty.
-    private mutating func fill() throws(LogError) {
-      position = 0
-      buffer = []
-      guard history.count == truncationCount else { return }
-      do throws(LogError) {
-        buffer = try log.read(next...LogIndex.max)
-      } catch {
-        if history.count == truncationCount { throw error }
-      }
-    }
-
-    /// Discards the buffer if the log has been truncated since the last check. If the iterator has
-    /// already delivered deleted entries, it also rewinds to deliver their replacements.
-    private mutating func rewindIfTruncated() {
-      guard let (last, count) = history.lowest(since: truncationCount) else { return }
-      truncationCount = count
-      if next > last { next = Swift.max(startIndex, last + 1) }
-      position = 0
-      buffer = []
-    }
   }
 }

@@ -24,7 +24,7 @@ struct Compact: ParsableCommand {
     let through = through
     try runCommand {
       try withExistingLog(data) { log in
-        try await log.compact(through: through)
+        try await log.trim(before: min(through, .max - 1) + 1)
         StandardError.line("the log begins at entry \(log.firstIndex)")
       }
     }

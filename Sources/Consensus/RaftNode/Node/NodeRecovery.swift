@@ -10,7 +10,7 @@ package import Raft
 /// all use it, so they reach the same verdict.
 package struct NodeRecovery: Sendable {
   package private(set) var log: MemberLog
-  let snapshots: SnapshotSelector
+  let snapshots: SnapshotSelector<SnapshotFile>
   /// The findings for the log and the snapshots, with the actions that a member takes.
   package private(set) var findings: [Finding] = []
   /// The readable configuration entries after the snapshot, in index order.
@@ -53,7 +53,8 @@ package struct NodeRecovery: Sendable {
   ) throws(LogError) {
     do {
       snapshots = try SnapshotSelector(
-        group: fallbackVote?.group ?? Self.group(of: diagnosis), in: directory)
+        group: fallbackVote?.group ?? Self.group(of: diagnosis), in: directory,
+        decode: SnapshotFile.init)
       let position = snapshots.newest?.info.position ?? LogPosition()
       log = try MemberLog(
         diagnosis, snapshot: position, boundary: snapshots.newest?.info.boundary ?? position,
@@ -146,9 +147,7 @@ package struct NodeRecovery: Sendable {
       let obsolete: [Verdict] = [.ambiguousTail, .dataAfterClose, .orphan, .unsealed]
       findings.removeAll { kept.contains($0.file) && obsolete.contains($0.verdict) }
     }
-    findings += snapshots.corrupt.map {
-      Finding(deciding: .snapshot(isMissing: false), file: $0.name.description, detail: $0.reason)
-    }
+    findings += snapshots.findings
     if log.isSnapshotMissing, let state = log.diagnosis.evidence.manifest?.state {
       findings.append(
         Finding(

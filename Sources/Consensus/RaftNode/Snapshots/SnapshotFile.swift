@@ -30,7 +30,11 @@ package struct SnapshotFile: Sendable {
   /// - Throws: `FormatError` if either is invalid or the snapshot belongs to another cluster, or
   ///   `StorageError` if the file cannot be read.
   package init(_ name: String, group: UID, in directory: any StorageDirectory) throws {
-    content = try SnapshotContent(name, group: group, in: directory)
+    try self.init(SnapshotContent(name, group: group, in: directory))
+  }
+
+  init(_ content: SnapshotContent) throws {
+    self.content = content
     info = try SnapshotInfo(content.header, bytes: content.fileBytes)
   }
 
@@ -40,10 +44,7 @@ package struct SnapshotFile: Sendable {
   /// Reads every block to verify its checksum.
   ///
   /// - Throws: Any error from `SnapshotStateReader.next`.
-  package func verify() throws {
-    var reader = stateReader
-    while try reader.next() != nil {}
-  }
+  package func verify() throws { try content.verify() }
 
   /// Verifies the named file, bypassing the page cache, and returns its description.
   static func verifyOnDevice(_ name: String, group: UID, in directory: any StorageDirectory) throws

@@ -32,20 +32,8 @@ final class DiskLane: @unchecked Sendable {
   ///
   /// - Returns: The size of the file in bytes.
   func writeSnapshot(_ capture: StateCapture, header: SnapshotHeader) throws -> Int {
-    var snapshot = SnapshotWriter()
-    do {
-      try executor.run(snapshot.begin(header))
-      var writer = StateWriter { [self] in
-        if isCancelled.load(ordering: .relaxed) { throw ReplicatedLogError.stopped }
-        try executor.run(snapshot.add($0))
-      }
-      try capture(&writer)
-      try writer.flush()
-      try executor.run(snapshot.finish())
-      return snapshot.bytes
-    } catch {
-      try? executor.run(snapshot.abandonStep)
-      throw error
+    try SnapshotWriter.write(capture, header: header, in: executor.directory) { [self] in
+      if isCancelled.load(ordering: .relaxed) { throw ReplicatedLogError.stopped }
     }
   }
 }

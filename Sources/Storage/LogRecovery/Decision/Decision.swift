@@ -12,7 +12,7 @@ package enum Evidence: Hashable, Sendable {
   case votes(VoteFacts)
   /// The watermark file is missing or is not intact.
   case watermark(isNewerFormat: Bool)
-  /// A snapshot of a cluster member is corrupt, or a required snapshot is missing.
+  /// A snapshot is corrupt, or a required snapshot is missing.
   case snapshot(isMissing: Bool)
   /// A segment listed in the manifest is missing.
   case missing(holdsEntries: Bool)

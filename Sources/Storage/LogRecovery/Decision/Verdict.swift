@@ -67,7 +67,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case unusedSpace = "Z"
   /// Verdict AA: The watermark file is missing, corrupt or unreadable.
   case badWatermark = "AA"
-  /// Verdict AB: A snapshot of a cluster member fails verification.
+  /// Verdict AB: A snapshot fails verification.
   case corruptSnapshot = "AB"
   /// Verdict AC: No valid snapshot holds the state or the membership that precedes a member's log.
   case snapshotLost = "AC"

@@ -38,6 +38,12 @@ public struct SnapshotContent: Sendable {
 
   /// A new reader positioned at the start of the state machine data.
   public var state: SnapshotStateReader { SnapshotStateReader(file, decoder) }
+
+  /// Reads every block to verify its checksum.
+  package func verify() throws {
+    var reader = state
+    while try reader.next() != nil {}
+  }
 }
 
 /// Reads the state machine data in a snapshot file sequentially.

@@ -85,6 +85,8 @@ package struct DirectoryEvidence: Sendable {
   package var unrecognizedFiles: [FileInfo] = []
   /// Whether a writer has the directory locked.
   package var isLive: Bool
+  /// Whether a snapshot is the only sign that the directory belongs to a cluster member.
+  var hasMemberSnapshot = false
 
   /// The authoritative manifest, which is the usable copy with the higher last edit number, or
   /// `nil` if neither copy is usable. In a tie, a copy with a clean tail is preferred.
@@ -96,12 +98,12 @@ package struct DirectoryEvidence: Sendable {
   }
 
   /// Whether the directory belongs to a cluster member, as shown by a vote file, the watermark or
-  /// the presence of a snapshot.
+  /// a snapshot.
   ///
   /// Recovery and repair check this so that a member never loses data without a loss record, even
   /// if the caller treats the directory as a standalone log.
   package var isClusterMember: Bool {
-    hasSnapshot || watermark.record?.memberCount ?? 0 > 0
+    hasMemberSnapshot || watermark.record?.memberCount ?? 0 > 0
       || votes.contains { $0.file?.isClusterMember == true }
   }
   /// Whether the directory belongs to a cluster member or to a node that is still bootstrapping.
@@ -272,6 +274,7 @@ extension DirectoryEvidence {
       progress?(done, total)
     }
     try evidence.collectUnlistedFiles(directory, state: state)
+    if evidence.hasSnapshot, !evidence.isClusterMember { evidence.classifySnapshots(directory) }
     return evidence
   }
 
@@ -313,6 +316,16 @@ extension DirectoryEvidence {
       evidence.failure = ReadFailure(error)
     }
     return evidence
+  }
+
+  /// Sets `hasMemberSnapshot`. If no snapshot is readable, the log counts as standalone only if
+  /// both a vote file and the watermark confirm it.
+  private mutating func classifySnapshots(_ directory: any StorageDirectory) {
+    let headers = files.filter { SnapshotName($0.name) != nil }
+      .compactMap { try? SnapshotContent($0.name, in: directory).header }
+    hasMemberSnapshot =
+      headers.isEmpty
+      ? vote == nil || watermark.record == nil : headers.contains { !$0.configuration.isEmpty }
   }
 
   /// Classifies every file that the manifest does not list.

@@ -292,6 +292,13 @@ final class LogDriver: Sendable {
     try updateState { state throws(LogError) in try body(&state.engine) }.result
   }
 
+  /// Submits a request and blocks until it completes.
+  func performBlocking(_ body: (inout LogEngine) throws(LogError) -> Ticket) throws(LogError) {
+    let waiter = ThreadWaiter()
+    wait(.thread(waiter), for: .completed(try request(body)))
+    try waiter.wait()
+  }
+
   /// Queues entries for appending, or returns `nil` if the write queue is full.
   func append(_ entries: AppendArguments) throws(LogError) -> AppendReceipt? {
     try updateState { state throws(LogError) in

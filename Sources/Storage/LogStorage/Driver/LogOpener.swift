@@ -60,17 +60,21 @@ package enum LogOpener {
   ///     vote.
   ///   - seed: The seed for IDs and checksum salts.
   ///   - reporter: Receives each finding once. Findings that prevent opening are thrown instead.
+  ///   - validate: Can refuse the log before recovery modifies the directory.
   /// - Returns: The executed plan. Its `opened` property is the engine's initial state.
   package static func open(
     _ directory: any StorageDirectory, options: EngineOptions, group: UID? = nil,
-    incarnation: UID? = nil, isMember: Bool = false, seed: UInt64, reporter: StorageReporter
+    incarnation: UID? = nil, isMember: Bool = false, seed: UInt64, reporter: StorageReporter,
+    validate: (OpenedLog) throws(LogError) -> Void = { _ in }
   ) throws(LogError) -> RecoveryPlan {
     try options.validate()
     var recoveryOptions = makeRecoveryOptions(options, group: group)
     recoveryOptions.incarnation = incarnation
     recoveryOptions.isMember = isMember
     return try recover(directory, seed: seed, reporter: reporter) { (seed) throws(LogError) in
-      try plan(directory, recoveryOptions, seed: seed)
+      let plan = try plan(directory, recoveryOptions, seed: seed)
+      try validate(plan.opened)
+      return plan
     }
   }
 

@@ -1,3 +1,4 @@
+import LogFormat
 package import LogIO
 import LogRecovery
 package import Logging
@@ -35,6 +36,13 @@ package struct StorageReporter: Sendable {
   package func report(warning error: StorageError) {
     logger?.warning(
       "background file operation failed", metadata: ["path": "\(error.path)", "error": "\(error)"])
+  }
+
+  /// Logs that a standalone log has lost entries that its snapshot covers.
+  func report(resetTo snapshot: SnapshotName) {
+    logger?.warning(
+      "log ends before its snapshot; continuing after the snapshot",
+      metadata: ["file": "\(snapshot)"])
   }
 
   /// Logs the error that poisoned the log.

@@ -403,10 +403,10 @@ package struct LogEngine: ~Copyable {
 
   private func validateTruncation(after index: LogIndex) throws(LogError) {
     guard index >= max(firstIndex - 1, compactingThrough) else {
+      let first = max(firstIndex, compactingThrough + 1)
       throw LogError(
-        .compacted,
-        "cannot truncate after entry \(index): the log begins at "
-          + "\(max(firstIndex, compactingThrough + 1))")
+        compacted: "cannot truncate after entry \(index): the log begins at \(first)",
+        firstIndex: first)
     }
     guard index <= lastIndex else {
       throw LogError(

@@ -9,8 +9,8 @@ public enum ReadPosition: Hashable, Sendable {
   /// The first entry at or after this index. The read fails with `compacted` if entries from this
   /// index onward have been trimmed.
   case index(LogIndex)
-  /// The first entry that the snapshot of a `SegmentedLog` does not cover. On a log without such a
-  /// snapshot, this is the same as `earliest`.
+  /// The first entry that the snapshot of a `SegmentedLog` does not cover. Without a snapshot, this
+  /// is index 1. On a replicated log, it is the same as `earliest`.
   case afterSnapshot
 
   /// The first entry after `index`. Use this to resume after the last processed entry, or after 0.

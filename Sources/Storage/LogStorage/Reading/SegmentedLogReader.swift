@@ -151,8 +151,8 @@ final class SegmentedLogReader: Sendable {
       guard index > 0 else { throw LogError(.outOfRange, "invalid index 0: indices start at 1") }
       guard index >= state.engine.firstIndex else {
         throw LogError(
-          .compacted,
-          "entry \(index) was compacted; the log begins at \(state.engine.firstIndex)")
+          compacted: "entry \(index) was compacted; the log begins at \(state.engine.firstIndex)",
+          firstIndex: state.engine.firstIndex)
       }
       guard index <= state.engine.writtenIndex else {
         throw LogError(

@@ -42,9 +42,6 @@ package struct SnapshotWriter: Sendable {
       + [.sync(Self.temporaryFileName), .close(Self.temporaryFileName)]
   }
 
-  /// The step that closes an abandoned snapshot. The node removes the file.
-  package var abandonStep: DiskStep { .close(Self.temporaryFileName) }
-
   /// The size of the file in bytes, which is valid after `finish()`.
   package var bytes: Int { encoder.count + SnapshotFooter.bytes }
 
@@ -66,5 +63,36 @@ package struct SnapshotWriter: Sendable {
     var writer = ByteWriter(capacity: bufferedBytes + SnapshotFooter.bytes)
     for bytes in buffered { writer.bytes(bytes.span) }
     return writer.finish()
+  }
+}
+
+extension SnapshotWriter {
+  /// Writes a captured state to the temporary file and syncs it, blocking the calling thread.
+  /// `checkCancellation` runs before each block.
+  ///
+  /// - Returns: The size of the file in bytes.
+  package static func write(
+    _ capture: StateCapture, header: SnapshotHeader, in directory: any StorageDirectory,
+    checkCancellation: @escaping () throws -> Void
+  ) throws -> Int {
+    var executor = DiskExecutor(directory: directory)
+    var snapshot = SnapshotWriter()
+    var failure: (any Error)?
+    try executor.run(snapshot.begin(header))
+    var writer = StateWriter { block in
+      do {
+        try checkCancellation()
+        try executor.run(snapshot.add(block))
+      } catch {
+        failure = error
+        throw error
+      }
+    }
+    try capture(&writer)
+    // A block is missing if the capture ignored an error.
+    if let failure { throw failure }
+    try writer.flush()
+    try executor.run(snapshot.finish())
+    return snapshot.bytes
   }
 }

@@ -27,10 +27,13 @@ public struct StateReader {
     nextBlock = { nil }
   }
 
-  package init(_ state: SnapshotStateReader) {
+  package init(_ state: SnapshotStateReader, checkCancellation: @escaping () throws -> Void = {}) {
     var state = state
     remaining = state.remaining
-    nextBlock = { try state.next() }
+    nextBlock = {
+      try checkCancellation()
+      return try state.next()
+    }
   }
 
   /// Reads exactly `count` bytes.

@@ -194,7 +194,7 @@ struct AppendBenchmark {
   private func compactAndQuiesce(_ log: SegmentedLog) throws {
     try blocking {
       try await log.sync()
-      try await log.compact(through: log.durableIndex)
+      try await log.trim(before: log.durableIndex + 1)
     }
     Quiescence.waitForWrites()
   }

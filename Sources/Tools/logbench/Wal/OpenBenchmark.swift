@@ -92,7 +92,7 @@ private struct OpenTrial {
     try filler.fill(log, bytes: tailBytes)
     let last = log.durableIndex
     if last > entriesMax, last - entriesMax >= log.firstIndex {
-      try blocking { try await log.compact(through: last - entriesMax) }
+      try blocking { try await log.trim(before: last - entriesMax + 1) }
     }
     try close(log)
   }

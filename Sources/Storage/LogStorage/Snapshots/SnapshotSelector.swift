@@ -1,20 +1,29 @@
 package import LogFormat
-import LogIO
-import LogRecovery
-import LogStorage
+package import LogIO
+package import LogRecovery
 
 /// Selects the newest valid snapshot in a directory, without modifying the directory.
 ///
 /// Corrupt snapshots are skipped. Selection fails if it encounters a snapshot in a newer format or
 /// from another cluster.
-struct SnapshotSelector {
+package struct SnapshotSelector<File: Sendable>: Sendable {
   /// The newest valid snapshot, or `nil` if the directory has no snapshots.
-  private(set) var newest: SnapshotFile?
+  package private(set) var newest: File?
   /// The snapshots before `newest`, which have not been verified.
-  private(set) var older: [SnapshotName] = []
-  private(set) var corrupt: [CorruptSnapshot] = []
+  package private(set) var older: [SnapshotName] = []
+  package private(set) var corrupt: [CorruptSnapshot] = []
 
-  init(group: UID, in directory: any StorageDirectory) throws(LogError) {
+  /// One finding for each corrupt snapshot.
+  package var findings: [Finding] {
+    corrupt.map {
+      Finding(deciding: .snapshot(isMissing: false), file: $0.name.description, detail: $0.reason)
+    }
+  }
+
+  /// Selects a snapshot. `decode` interprets a file, and throws `FormatError` to reject it.
+  package init(
+    group: UID, in directory: any StorageDirectory, decode: (SnapshotContent) throws -> File
+  ) throws(LogError) {
     let names: [SnapshotName]
     do throws(StorageError) {
       names = try directory.list().filter(\.isRegular).compactMap { SnapshotName($0.name) }
@@ -22,20 +31,25 @@ struct SnapshotSelector {
       throw LogError(error)
     }
     for name in names.sorted(by: >) {
-      if newest == nil { try selectIfValid(name, group, directory) } else { older.append(name) }
+      if newest == nil {
+        try selectIfValid(name, group, directory, decode)
+      } else {
+        older.append(name)
+      }
     }
-
   }
 
   private mutating func selectIfValid(
-    _ name: SnapshotName, _ group: UID, _ directory: any StorageDirectory
+    _ name: SnapshotName, _ group: UID, _ directory: any StorageDirectory,
+    _ decode: (SnapshotContent) throws -> File
   ) throws(LogError) {
     do {
-      let file = try SnapshotFile(name.description, group: group, in: directory)
-      guard file.info.name == name else {
-        throw FormatError(.inconsistent, "the header identifies the file as \(file.info.name)")
+      let content = try SnapshotContent(name.description, group: group, in: directory)
+      let file = try decode(content)
+      guard content.header.name == name else {
+        throw FormatError(.inconsistent, "the header identifies the file as \(content.header.name)")
       }
-      try file.verify()
+      try content.verify()
       newest = file
     } catch let error as FormatError {
       let path = "\(directory.path)/\(name)"
@@ -56,7 +70,7 @@ struct SnapshotSelector {
     }
   }
 
-  func quarantineCorruptSnapshots(in directory: any StorageDirectory) throws(LogError) {
+  package func quarantineCorruptSnapshots(in directory: any StorageDirectory) throws(LogError) {
     guard !corrupt.isEmpty else { return }
     let quarantine = DirectoryEvidence.FileNames.quarantine
     do {

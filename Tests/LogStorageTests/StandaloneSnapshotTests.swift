@@ -1,0 +1,220 @@
+import LogStorage
+import SimulatedIO
+import Synchronization
+import Testing
+
+/// Entry n has the value n, and the state is the list of all values.
+@Suite struct StandaloneSnapshotTests {
+  let disk = SharedDisk()
+
+  private func open(_ disk: SharedDisk) throws -> TypedLog<Int> {
+    var options = LogOptions.tiny
+    options.engine.syncMode = .never
+    let seed = disk.withDisk { UInt64($0.mutationCount + 1_000 * $0.state.inodes.count) }
+    return TypedLog(
+      try SegmentedLog.open(disk, options: options, seed: seed), codec: .json(Int.self))
+  }
+
+  private func open(_ state: DiskState) throws -> TypedLog<Int> {
+    let disk = SharedDisk()
+    disk.withDisk { $0.state = state }
+    return try open(disk)
+  }
+
+  /// Returns a log with snapshots through entries 2 and 4, followed by unsynced entries 5 and 6.
+  private func populate(_ disk: SharedDisk) async throws -> TypedLog<Int> {
+    let log = try open(disk)
+    for value in 1...6 {
+      try await log.append(value)
+      if value == 2 || value == 4 { try await save(log, value) }
+    }
+    return log
+  }
+
+  private func save(_ log: TypedLog<Int>, _ index: Int) async throws {
+    try await log.saveSnapshot(Array(1...index), through: LogIndex(index))
+  }
+
+  private func replay(_ log: TypedLog<Int>) async throws -> [Int] {
+    try await (log.loadSnapshot(as: [Int].self) ?? []) + log.entries(from: .afterSnapshot).values()
+  }
+
+  private func files() throws -> [String] {
+    try disk.list().map(\.name).filter { $0.hasPrefix("snapshot") }
+  }
+
+  private func corrupt(_ name: String, at offset: Int) {
+    disk.withDisk { $0.state.inodes[$0.state.entries[name]!].content[offset] ^= 1 }
+  }
+
+  @Test func saveKeepsOneFallbackAndIgnoresOlderState() async throws {
+    let log = try await populate(disk)
+    for index in [5, 5, 1] {
+      try await save(log, index)
+      #expect(try files() == ["snapshot-4-0", "snapshot-5-0"] && log.bounds.firstIndex == 5)
+    }
+    try await log.base.close()
+    #expect(try await replay(open(disk)) == Array(1...6))
+  }
+
+  @Test func snapshotLimitsTruncationAndTrimming() async throws {
+    let log = try await populate(disk)
+    #expect(await logError { try await log.base.truncate(after: 3) }?.firstIndex == 5)
+    #expect(await logError { try await log.base.replace(after: 3, with: [[1]]) }?.firstIndex == 5)
+    #expect(await logError { try await log.trim(before: 6) }?.code == .outOfRange)
+    #expect(await logError { try await save(log, 7) }?.code == .outOfRange)
+    #expect(await logError { try await log.loadSnapshot(as: String.self) }?.index == 4)
+    try await log.trim(before: 5)
+    try await log.base.truncate(after: 4)
+    #expect(try await replay(log) == Array(1...4))
+  }
+
+  @Test(arguments: [20, 114]) func corruptSnapshotFallsBackOrRefuses(offset: Int) async throws {
+    var log = try await populate(disk)
+    corrupt("snapshot-4-0", at: offset)
+    #expect(await logError { try await replay(log) }?.code == .corrupt)
+    try await log.base.close()
+    log = try open(disk)
+    #expect(log.base.findings.map(\.verdict) == [.corruptSnapshot])
+    #expect(try await replay(log) == Array(1...6) && files() == ["snapshot-2-0"])
+    try await log.base.close()
+
+    corrupt("snapshot-2-0", at: offset)
+    let mutations = disk.withDisk { $0.mutationCount }
+    #expect(await logError { try open(disk) }?.code == .corrupt)
+    #expect(disk.withDisk { $0.mutationCount } == mutations)
+  }
+
+  @Test func missingSnapshotNeverYieldsPartialState() async throws {
+    var log = try await populate(disk)
+    try await log.trim(before: 5)
+    try await log.base.close()
+    try disk.remove("snapshot-4-0")
+    #expect(await logError { try open(disk) }?.code == .lost)
+    try disk.remove("snapshot-2-0")
+    log = try open(disk)
+    #expect(await logError { try await replay(log) }?.code == .lost)
+    #expect(
+      await logError { try await log.entries(from: .afterSnapshot).values() }?.firstIndex == 5)
+    #expect(await logError { try await save(log, 3) }?.firstIndex == 5)
+  }
+
+  @Test func logThatEndsBeforeSnapshotContinuesAfterIt() async throws {
+    try await populate(disk).base.close()
+    try disk.rename("snapshot-4-0", to: "hidden")
+    var log = try open(disk)
+    try await log.base.truncate(after: 3)
+    try await log.base.close()
+    try disk.rename("hidden", to: "snapshot-4-0")
+    log = try open(disk)
+    #expect(try await log.append(5) == 5)
+    #expect(try await replay(log) == Array(1...5))
+  }
+
+  @Test func snapshotThatFailsVerificationIsNotPublished() async throws {
+    let log = try await populate(disk)
+    let error = await logError {
+      try await log.saveSnapshot(through: 6) { state in
+        // Incompressible data makes the writer flush its first block.
+        var random = SplitMix64(seed: 1)
+        try state.write((0..<300_000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+        corrupt(SnapshotWriter.temporaryFileName, at: 1_000)
+      }
+    }
+    #expect(error?.code == .corrupt && log.bounds.firstIndex == 3)
+    #expect(try files() == ["snapshot-2-0", "snapshot-4-0"])
+  }
+
+  @Test(arguments: [false, true]) func closeWaitsForSaveInProgress(cancels: Bool) async throws {
+    let log = try await populate(disk)
+    let (started, continuation) = AsyncStream<Void>.makeStream()
+    let gate = Latch()
+    let saving = Task {
+      try await log.saveSnapshot(through: 6) { state in
+        continuation.yield()
+        _ = gate.wait()
+        try state.write("[1,2,3,4,5,6]".utf8)
+      }
+    }
+    for await _ in started { break }
+    #expect(await logError { try await log.base.truncate(after: 5) }?.firstIndex == 7)
+    try await log.append(7)
+    async let closing: Void = log.base.close()
+    try await Task.sleep(for: .milliseconds(20))
+    if cancels { saving.cancel() }
+    gate.open(.done)
+    try await closing
+    #expect(await logError { try await saving.value }?.code == (cancels ? .cancelled : nil))
+    #expect(await logError { try await save(log, 7) }?.code == .closed)
+    let reopened = try open(disk)
+    #expect(try await replay(reopened) == Array(1...7))
+    #expect(reopened.snapshotIndex == (cancels ? 4 : 6))
+  }
+
+  @Test func concurrentSavesLeaveHighestSnapshot() async throws {
+    let log = try open(disk)
+    try await log.append(contentsOf: 1...20)
+    try await withThrowingDiscardingTaskGroup { group in
+      for i in 1...20 { group.addTask { try await save(log, i * 7 % 20 + 1) } }
+    }
+    #expect(try await log.loadSnapshot(as: [Int].self) == Array(1...20) && files().count <= 2)
+  }
+
+  @Test func crashAtAnyStepKeepsCompleteState() async throws {
+    let log = try await populate(disk)
+    let states = Mutex<[DiskState]>([])
+    disk.withDisk { $0.willMutate = { state in states.withLock { $0.append(state) } } }
+    try await save(log, 6)
+    #expect(try open(disk.withDisk { $0.state.synced }).snapshotIndex == 6)
+    var random = SplitMix64(seed: 1)
+    var seen: Set<LogIndex?> = []
+    for state in states.withLock({ $0 }) {
+      let images = CrashImages(state: state, directory: .weak, allowsGarbage: true)
+      let samples = (0..<8).map { _ in images.randomImage(using: &random).state }
+      for image in [state, state.synced] + samples {
+        let recovered = try open(image)
+        let last = max(4, Int(recovered.bounds.lastIndex))
+        #expect(try await replay(recovered) == Array(1...last))
+        // Neither the snapshot nor the entries of its fallback may be lost.
+        #expect(recovered.bounds.firstIndex <= 5)
+        #expect(!recovered.base.findings.contains { $0.verdict == .corruptSnapshot })
+        seen.insert(recovered.snapshotIndex)
+      }
+    }
+    #expect(seen == [4, 6])
+  }
+
+  /// The arguments are `EIO` and `ENOSPC`.
+  @Test(arguments: [Int32(5), 28]) func failureAtAnyStepKeepsCompleteState(errno: Int32)
+    async throws
+  {
+    for step in 1... {
+      let disk = SharedDisk()
+      let log = try await populate(disk)
+      try await log.base.sync()
+      disk.withDisk { $0.faults = [.fail(call: $0.mutationCount + step, errno: errno)] }
+      let error = await logError { try await save(log, 6) }
+      if error?.storageError?.operation == .syncDirectory {
+        #expect(await logError { try await log.append(7) }?.code == .poisoned)
+      }
+      #expect(try await replay(log) == Array(1...6))
+      let recovered = try open(disk.withDisk { $0.state.synced })
+      #expect(try await replay(recovered) == Array(1...6))
+      #expect(error != nil || recovered.snapshotIndex == 6)
+      if disk.withDisk({ $0.failureCount }) == 0 { return #expect(step > 6) }
+    }
+  }
+
+  @Test func onlySnapshotWithConfigurationMarksClusterMember() async throws {
+    let log = try await populate(disk)
+    try await log.base.close()
+    for name in VoteFile.names + [WatermarkRecord.fileName] { try disk.remove(name) }
+    #expect(try !DirectoryEvidence.collect(disk).isClusterMember)
+    let header = SnapshotHeader(
+      group: log.base.status.group, uid: log.base.status.incarnation,
+      name: SnapshotName(index: 6, term: 0), configurationIndex: 0, configuration: [1])
+    _ = try SnapshotWriter.write({ _ in }, header: header, in: disk) {}
+    try disk.rename(SnapshotWriter.temporaryFileName, to: header.name.description)
+    #expect(await logError { try open(disk) }?.code == .foreign)
+  }
+}
