@@ -80,7 +80,9 @@ extension Assessment {
   }
 
   private var standaloneStep: NextStep {
-    let needsRepair = findings.contains {
+    // A repair does not change snapshots.
+    let logFindings = findings.filter { $0.evidence != .snapshot(isMissing: false) }
+    let needsRepair = logFindings.contains {
       $0.verdict.preventsOpen || $0.verdict == .ambiguousTail || $0.verdict == .badFooter
     }
     if needsRepair {
@@ -88,11 +90,17 @@ extension Assessment {
         (inspection.isLive ? "stop the writer and " : "") + "review the repair plan",
         command: "walinspect repair \(path)")
     }
+    if !opens, inspection.evidence.hasSnapshot {
+      return NextStep(
+        "put back the original snapshot, or move all snapshot files away to open the remaining "
+          + "entries")
+    }
     guard opens else {
       return NextStep("save the readable entries", command: "walinspect salvage \(path) --to FILE")
     }
     if status == .ioError { return NextStep("copy the directory to a healthy device") }
     if findings.isEmpty { return NextStep("none") }
+    if logFindings.isEmpty { return NextStep("restart the application and save a new snapshot") }
     return inspection.isLive
       ? NextStep("restart the writer, which runs recovery")
       : NextStep(

@@ -216,7 +216,9 @@ struct Repair: InspectCommand {
     _ directory: any StorageDirectory, isVoteLost: Bool, to output: inout Output
   ) throws -> ExitStatus {
     let diagnosis = Diagnosis(try collectEvidence(directory))
-    let refusal = diagnosis.evidence.belongsToNode ? Self.refusal(ofNode: directory) : nil
+    let isNode = diagnosis.evidence.belongsToNode
+    let refusal =
+      isNode || diagnosis.evidence.hasSnapshot ? Self.refusal(of: directory, isNode: isNode) : nil
     let status = max(
       ExitStatus(diagnosis.severity), refusal.map { ExitStatus(refusal: $0) } ?? .clean)
     if options.json {
@@ -235,7 +237,10 @@ struct Repair: InspectCommand {
         try output.line("the next open finishes the repair; no action is needed")
       }
     }
-    if let refusal { throw CommandFailure(status, "the node still refuses to start: \(refusal)") }
+    if let refusal {
+      let outcome = isNode ? "the node still refuses to start" : "the log still refuses to open"
+      throw CommandFailure(status, "\(outcome): \(refusal)")
+    }
     if isVoteLost { try reportLostVote(diagnosis, to: &output) }
     // Exit with success if only recoverable findings or a lost vote remain. The next recovery
     // resolves recoverable findings, and no repair can restore a vote.
@@ -243,10 +248,14 @@ struct Repair: InspectCommand {
     return remaining ?? .clean <= .recoverable ? .clean : status
   }
 
-  private static func refusal(ofNode directory: any StorageDirectory) -> LogError? {
+  private static func refusal(of directory: any StorageDirectory, isNode: Bool) -> LogError? {
     var recovery: NodeRecovery?
     do {
-      _ = try NodeOpener.dryRun(directory, recovery: &recovery)
+      if isNode {
+        _ = try NodeOpener.dryRun(directory, recovery: &recovery)
+      } else {
+        _ = try StandaloneSnapshots.select(for: LogOpener.dryRun(directory).opened, in: directory)
+      }
       return nil
     } catch {
       return error

@@ -8,7 +8,7 @@ import SystemPackage
 /// The `walinspect snapshots` command.
 struct Snapshots: InspectCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Summarizes the snapshots in a node's data directory, newest first.",
+    abstract: "Summarizes the snapshots in a data directory, newest first.",
     discussion: """
       Each snapshot is verified in full. The summary gives its position, size and members, and for \
       the Redis server also its keys, streams and sessions.

@@ -9,7 +9,8 @@ import RaftNode
 
 /// The members and the state in a valid snapshot.
 struct SnapshotSummary {
-  private let configuration: Configuration
+  /// The members, or `nil` for a standalone log.
+  private let configuration: Configuration?
   private let stateBytes: Int
   /// The contents, or `nil` if the state is empty or is not a keyspace.
   private let keyspace: KeyspaceSummary?
@@ -19,9 +20,11 @@ struct SnapshotSummary {
 
   init(_ check: SnapshotCheck, in directory: any StorageDirectory) throws {
     let content = try SnapshotContent(check.name.description, in: directory)
-    configuration = try SnapshotInfo(content.header, bytes: check.bytes).configuration.configuration
+    configuration =
+      content.header.configuration.isEmpty
+      ? nil : try SnapshotInfo(content.header, bytes: check.bytes).configuration.configuration
     stateBytes = content.state.remaining
-    keyspace = stateBytes > 0 ? try Self.keyspace(in: content) : nil
+    keyspace = stateBytes > 0 && configuration != nil ? try Self.keyspace(in: content) : nil
   }
 
   /// Decodes the length-prefixed records that `StateWriter` writes. A snapshot does not name its
@@ -66,7 +69,7 @@ struct SnapshotSummary {
 
   /// The label and the lines of each field of the text output.
   var fields: [(String, [String])] {
-    let members = ("members", configuration.lines)
+    let members = ("members", configuration?.lines ?? [])
     guard let keyspace else {
       let state = stateBytes == 0 ? "empty" : "\(TextFormat.bytes(stateBytes)) in an unknown format"
       return [members, ("state", [state])]
@@ -89,7 +92,7 @@ struct SnapshotSummary {
   }
 
   func write(to json: inout JSONWriter) {
-    configuration.write(to: &json)
+    configuration?.write(to: &json)
     json.field("stateBytes", stateBytes)
     guard let keyspace else { return }
     json.object("keyspace") { json in

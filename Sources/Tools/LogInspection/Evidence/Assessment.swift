@@ -19,6 +19,8 @@ struct Assessment {
   private(set) var recovery: NodeRecovery?
   /// The findings that recovery detects.
   private var detected: [Finding] = []
+  /// The corrupt snapshots that opening a standalone log would quarantine.
+  private var snapshotFindings: [Finding] = []
 
   init(_ path: String, depth: ScanDepth, label: String = "reading") throws {
     let inspection = try Inspection(path, depth: depth, label: label, allowsBootstrap: true)
@@ -34,7 +36,9 @@ struct Assessment {
       let needsScan = !inspection.isDetached && findings.contains(where: \.verdict.preventsOpen)
       detected = needsScan ? try StableScan(inspection.directory).findings : findings
     }
-    findings += (recovery?.findings ?? []).filter { !findings.contains(where: $0.isSameDamage) }
+    findings += (recovery?.findings ?? snapshotFindings).filter {
+      !findings.contains(where: $0.isSameDamage)
+    }
     findings = findings.map {
       var finding = $0
       finding.action = action(for: finding)
@@ -51,13 +55,17 @@ struct Assessment {
         try inspection.isNode
         ? NodeOpener.dryRun(directory, recovery: &recovery) : LogOpener.dryRun(directory)
       detected = plan.findings
+      if !inspection.isNode {
+        snapshotFindings = try StandaloneSnapshots.select(for: plan.opened, in: directory).findings
+        detected += snapshotFindings
+      }
     } catch {
       (refusal, detected) = (error, error.findings)
     }
     guard try directory.isLocked() || StableScan.hasChanged(inspection.evidence, directory) else {
       return true
     }
-    (refusal, recovery) = (nil, nil)
+    (refusal, recovery, snapshotFindings) = (nil, nil, [])
     return false
   }
 
@@ -99,6 +107,11 @@ struct Assessment {
   private func action(for finding: Finding) -> String {
     let planned = detected.first(where: finding.isSameDamage)
     guard inspection.isNode else {
+      if case .snapshot = finding.evidence {
+        if refusal != nil { return "the log refuses to open and does not modify the directory" }
+        return planned == nil
+          ? "the log cannot load this snapshot" : StandaloneSnapshots.fallbackAction
+      }
       guard finding.verdict.preventsOpen, planned == nil else { return finding.action }
       return "the log opens because recovery does not check this range, but reading these entries "
         + "fails; run `walinspect repair` to see a repair plan"

@@ -4,7 +4,7 @@ import LogIO
 import LogRecovery
 import RaftLogToolSupport
 
-/// The result of verifying one snapshot file in a node's data directory.
+/// The result of verifying one snapshot file in a data directory.
 struct SnapshotCheck {
   let name: SnapshotName
   let bytes: Int
