@@ -25,8 +25,9 @@ public protocol StateMachineProtocol: SendableMetatype {
 /// and the current state, and not on a clock, random numbers or the iteration order of a
 /// dictionary. Put timestamps and random values in the command instead.
 ///
-/// After a restart, the node rebuilds the state from its snapshot and log. A `Codable` state
-/// machine gets JSON snapshots by default. For state on disk, see `PersistentStateMachine`.
+/// After a restart, the node rebuilds the state from its snapshot and log. A state machine that
+/// is `Codable` and `Sendable` gets JSON snapshots by default. For state on disk, see
+/// `PersistentStateMachine`.
 ///
 /// The node calls the state machine serially on a dedicated thread, so it needs no locks.
 public protocol StateMachine<Command, Output>: StateMachineProtocol {
@@ -78,26 +79,18 @@ extension StateMachine {
   public var firstRetainedIndex: LogIndex? { nil }
 }
 
-extension StateMachine where Self: Codable {
-  /// Encodes the state as JSON. No commands are applied in the meantime.
-  public func snapshot() throws -> StateCapture { try encodeNow() }
+extension StateMachine where Self: Codable & Sendable {
+  /// Copies the state, which must have value semantics, and encodes it as JSON in the background.
+  /// A class is encoded immediately instead, and no commands are applied in the meantime.
+  public func snapshot() throws -> StateCapture {
+    let codec = LogCodec.json(Self.self)
+    let json = Self.self is AnyClass ? try codec.encode(self) : nil
+    return { [self] in try $0.write(json ?? codec.encode(self)) }
+  }
 
   /// Decodes the state from JSON.
   public mutating func restore(from reader: inout StateReader) throws {
     self = try LogCodec.json(Self.self).decode(reader.readAll())
-  }
-
-  fileprivate func encodeNow() throws -> StateCapture {
-    let json = try LogCodec.json(Self.self).encode(self)
-    return { try $0.write(json) }
-  }
-}
-
-extension StateMachine where Self: Codable & Sendable {
-  /// Copies the state, which must have value semantics, and encodes it as JSON in the background.
-  public func snapshot() throws -> StateCapture {
-    if Self.self is AnyClass { return try encodeNow() }
-    return { [self] in try $0.write(LogCodec.json(Self.self).encode(self)) }
   }
 }
 
