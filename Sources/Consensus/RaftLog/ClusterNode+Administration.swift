@@ -79,7 +79,8 @@ extension ClusterNode {
 
   /// Removes a member. Call this on the leader, which may remove itself.
   ///
-  /// Stop the removed node afterwards.
+  /// Stop the removed node afterwards. Writes that are in flight when a leader removes itself can
+  /// fail with `unknownOutcome`. To avoid that, transfer its leadership first.
   ///
   /// - Parameter member: The ID of the voter or learner to remove.
   /// - Returns: The position of the committed configuration entry.
@@ -108,7 +109,8 @@ extension ClusterNode {
 
   /// Transfers leadership to another voter and waits until that voter is the leader.
   ///
-  /// Call this on the leader. See the Raft dissertation, section 3.10.
+  /// Call this on the leader. See the Raft dissertation, section 3.10. Requests on all nodes wait
+  /// for the new leader, and only those that are fenced by the old term fail.
   ///
   /// - Parameter target: The ID of the voter that should become the leader.
   /// - Throws: `notLeader` on a follower. `invalidRequest` if the target is not another voter.

@@ -13,7 +13,7 @@ extension RaftCore {
   mutating func campaignIfPossible() {
     // If this node knew a leader until now, keep waiting for replies to forwarded proposals,
     // because the leader may just be slow. If no leader is known at the next timeout, resolve the
-    // proposals as `unknown`. A term change also resolves them.
+    // proposals as `unknown`. Most term changes also resolve them.
     if role.leader == nil { server.abandonForwardedProposals() }
     guard server.mayCampaign, !server.isInstallingSnapshot, server.hasSpace || server.isSoleVoter
     else {
@@ -33,7 +33,7 @@ extension RaftCore {
   }
 
   mutating func campaign(isTransfer: Bool) {
-    server.advance(to: server.term + 1)
+    server.advance(to: server.term + 1, awaitsReplies: isTransfer)
     server.vote(for: server.id)
     beginCampaign(.candidate(Campaign(term: server.term, ownVoteWrite: server.hardStateWrite())))
     Campaign.requestVotes(term: server.term, isTransfer: isTransfer, &server) { .vote($0) }

@@ -21,7 +21,7 @@ extension RaftCore {
         }
         return
       }
-      becomeFollower(envelope.term)
+      becomeFollower(envelope.term, awaitsReplies: showsPreviousLeaderIsRunning(envelope))
     }
     if envelope.term < server.term {
       receiveStale(envelope)
@@ -38,6 +38,11 @@ extension RaftCore {
     }
   }
 
+  private func showsPreviousLeaderIsRunning(_ envelope: Envelope) -> Bool {
+    if case .vote(let request) = envelope.message, request.isTransfer { return true }
+    return server.forwardedProposals.wereSent(to: envelope.from)
+  }
+
   /// Handles a message from an earlier term. Stale leaders and candidates receive a reply with the
   /// current term, which makes them step down.
   private mutating func receiveStale(_ envelope: Envelope) {
@@ -50,8 +55,9 @@ extension RaftCore {
     // this node's. Count the reply anyway.
     case .preVoteReply(let reply): handleVoteReply(reply, from: envelope.from, asCandidate: false)
     case .propose(let request): replyAsNonLeader(request, from: envelope.from, in: envelope.term)
-    case .timeoutNow, .read, .voteReply, .appendReply, .chunkReply, .readReply, .proposeReply,
-      .repair, .repairReply:
+    case .proposeReply(let reply): server.receive(reply, from: envelope.from)
+    case .timeoutNow, .read, .voteReply, .appendReply, .chunkReply, .readReply, .repair,
+      .repairReply:
       break
     }
   }

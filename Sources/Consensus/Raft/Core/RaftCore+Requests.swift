@@ -13,6 +13,10 @@ extension RaftCore {
   }
 
   mutating func propose(_ proposal: Proposal) {
+    // The previous leader may yet reject earlier proposals, whose retries must not be overtaken.
+    if server.forwardedProposals.arePending(fromTermBefore: server.term) {
+      return server.resolve(proposal.id, .rejected(nonLeaderRejection))
+    }
     switch role.kind {
     case .leader:
       withLeader { leader, server in
@@ -42,13 +46,14 @@ extension RaftCore {
   /// has moved to a later term.
   ///
   /// The network can duplicate requests. If this node could have been the leader in `term`, it may
-  /// have appended an earlier copy of the proposal, so it replies `unknown`. Otherwise it rejects
-  /// the proposal.
+  /// have appended an earlier copy of the proposal. It then replies `unknown`, unless it still has
+  /// the sequence numbers of that term. Otherwise it rejects the proposal.
   mutating func replyAsNonLeader(_ request: ProposeRequest, from peer: NodeID, in term: Term) {
     let mayHaveLed = term < server.term || server.hardState.vote == server.id
+    let isNew = server.formerLeadership?.didNotReceive(request, from: peer, in: term) ?? false
     let reply = ProposeReply(
       id: request.proposal.id, boot: request.boot,
-      outcome: mayHaveLed ? .unknown : .rejected(.notLeader(hint: leaderHint)))
+      outcome: mayHaveLed && !isNew ? .unknown : .rejected(.notLeader(hint: leaderHint)))
     server.send(.proposeReply(reply), to: peer)
   }
 

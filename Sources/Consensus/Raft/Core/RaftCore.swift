@@ -204,8 +204,8 @@ public struct RaftCore: ~Copyable {
   /// If an election timer is running, it keeps its deadline. If each term change restarted the
   /// timer, a candidate that cannot win could keep other nodes from campaigning by repeatedly
   /// raising the term.
-  mutating func becomeFollower(_ term: Term) {
-    if term > server.term { server.advance(to: term) }
+  mutating func becomeFollower(_ term: Term, awaitsReplies: Bool = false) {
+    if term > server.term { server.advance(to: term, awaitsReplies: awaitsReplies) }
     let deadline = role.electionDeadline
     role.transition(.follower(Follower(campaignAt: deadline, &server)), &server)
     server.effects.append(.roleChanged(.follower, server.term, leader: nil))
@@ -296,7 +296,9 @@ public struct RaftCore: ~Copyable {
     }
     withLeader { leader, server in
       leader.updateStallDeadline(server)
-      return leader.maybeCommit(&server)
+      if let reason = leader.maybeCommit(&server) { return reason }
+      leader.advanceLeadershipTransfer(&server)
+      return nil
     }
   }
 }

@@ -45,6 +45,7 @@ struct ServerState: ~Copyable {
   /// result from an earlier term cannot match a current fetch.
   private var lastFetchID: UInt64 = 0
   var forwardedProposals = ForwardedProposals()
+  var formerLeadership: FormerLeadership?
   /// The index through which entries are already applied or have been requested with
   /// `Effect.apply`.
   private var applyingIndex: LogIndex
@@ -117,9 +118,18 @@ struct ServerState: ~Copyable {
   // MARK: Term and vote
 
   /// Moves to a higher term and clears the vote.
-  mutating func advance(to term: Term) {
+  ///
+  /// - Parameters:
+  ///   - term: The new term.
+  ///   - awaitsReplies: True if the previous leader is known to be running. Forwarded proposals
+  ///     then wait one more election timeout for its replies, instead of ending as `unknown`.
+  mutating func advance(to term: Term, awaitsReplies: Bool) {
     require(term > hardState.term, "the new term must be greater than the current term")
-    abandonForwardedProposals()
+    if awaitsReplies {
+      forwardedProposals.limitDeadlines(to: now + options.electionTimeout)
+    } else {
+      abandonForwardedProposals()
+    }
     hardState = HardState(term: term)
     isHardStateDirty = true
   }

@@ -1,6 +1,6 @@
 import LogFormat
 
-/// Proposals that this node has forwarded to the current term's leader and that have no reply yet.
+/// Proposals that this node has forwarded to a leader and that have no reply yet.
 ///
 /// Each proposal is sent once and resolved once. If no reply arrives, the outcome is `unknown`. The
 /// proposal is not retried, because the leader may have appended it. The leader uses sequence
@@ -15,6 +15,8 @@ struct ForwardedProposals {
 
   /// The node that the pending proposals were sent to.
   private var leader: NodeID?
+  /// The term in which they were sent.
+  private var term: Term = 0
   /// Pending proposals, in deadline order.
   private var pending: [PendingProposal] = []
   /// The last sequence number assigned during this boot.
@@ -26,8 +28,10 @@ struct ForwardedProposals {
   var deadline: Duration? { pending.first?.deadline }
 
   /// Registers a proposal and returns its sequence number.
-  mutating func add(_ proposal: Proposal, to leader: NodeID, until deadline: Duration) -> UInt64 {
-    self.leader = leader
+  mutating func add(
+    _ proposal: Proposal, to leader: NodeID, in term: Term, until deadline: Duration
+  ) -> UInt64 {
+    (self.leader, self.term) = (leader, term)
     pending.append(
       PendingProposal(
         id: proposal.id, count: proposal.count, bytes: proposal.bytes, deadline: deadline))
@@ -37,6 +41,12 @@ struct ForwardedProposals {
   }
 
   func wereSent(to peer: NodeID) -> Bool { leader == peer }
+
+  func arePending(fromTermBefore current: Term) -> Bool { term < current && !pending.isEmpty }
+
+  mutating func limitDeadlines(to limit: Duration) {
+    for i in pending.indices { pending[i].deadline = min(pending[i].deadline, limit) }
+  }
 
   /// Removes a proposal and returns its entry count, or `nil` if it is not pending.
   mutating func remove(_ id: RequestID) -> Int? {
@@ -64,7 +74,8 @@ extension Follower {
     }
     // The deadline is deliberately long. A leader normally commits or steps down well before it.
     let deadline = server.now + server.options.electionTimeoutMax
-    let number = server.forwardedProposals.add(proposal, to: leader!, until: deadline)
+    let number = server.forwardedProposals.add(
+      proposal, to: leader!, in: server.term, until: deadline)
     let request = ProposeRequest(proposal: proposal, boot: server.boot, sequence: number)
     server.send(.propose(request), to: leader!)
   }
@@ -138,6 +149,18 @@ enum Proposer: Hashable {
 struct Forwarder: Hashable {
   var node: NodeID
   var boot: Boot
+}
+
+/// The forwarded proposals that a node received in the last term in which it was the leader.
+struct FormerLeadership {
+  let term: Term
+  let forwardedSequences: [Forwarder: UInt64]
+
+  /// Whether the leader certainly did not append `request`, which `node` forwarded in `term`.
+  func didNotReceive(_ request: ProposeRequest, from node: NodeID, in term: Term) -> Bool {
+    term == self.term
+      && request.sequence > forwardedSequences[Forwarder(node: node, boot: request.boot)] ?? 0
+  }
 }
 
 extension Leader {

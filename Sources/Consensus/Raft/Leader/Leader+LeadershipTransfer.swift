@@ -29,10 +29,11 @@ extension Leader {
     advanceLeadershipTransfer(&server)
   }
 
-  /// Sends TimeoutNow to the target once its log has caught up.
+  /// Sends TimeoutNow to the target once its log has caught up and all proposals are committed.
+  /// A proposal that is uncommitted when the leader steps down has an unknown outcome.
   mutating func advanceLeadershipTransfer(_ server: inout ServerState) {
     guard let transfer, !transfer.hasSentTimeoutNow, let progress = progress(of: transfer.target),
-      progress.match == server.log.last.index
+      progress.match == server.log.last.index, !hasUnresolvedProposals
     else { return }
     self.transfer?.hasSentTimeoutNow = true
     isLeaseRevoked = true

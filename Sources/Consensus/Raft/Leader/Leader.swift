@@ -86,6 +86,7 @@ struct Leader: ~Copyable {
   /// Resolves all pending proposals and reads, and any leadership transfer.
   consuming func stepDown(_ server: inout ServerState) {
     for proposal in proposals[resolvedCount...] { proposal.proposer.resolve(.unknown, &server) }
+    server.formerLeadership = FormerLeadership(term: term, forwardedSequences: forwardedSequences)
     if let transfer { server.resolve(transfer.id, .done(server.log.last)) }
     for read in reads.removeAll(before: server.now + .nanoseconds(1)) {
       rejectRead(read, .notLeader(hint: nil), &server)
@@ -93,6 +94,8 @@ struct Leader: ~Copyable {
   }
 
   // MARK: Proposals
+
+  var hasUnresolvedProposals: Bool { resolvedCount < proposals.count }
 
   func rejectionReason(for proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason?
   {
