@@ -89,8 +89,9 @@ public class ClusterNode: Service, @unchecked Sendable {
 
   /// Begins a graceful shutdown and returns immediately.
   ///
-  /// The node transfers leadership if it is the leader, completes pending writes and closes the
-  /// log. `run()` then returns. If the node has not been run yet, `run()` will return at once.
+  /// The node rejects new writes, transfers leadership if it is the leader, waits up to one second
+  /// for pending requests and closes the log. `run()` then returns. If the node has not been run
+  /// yet, `run()` will return at once.
   public final func stop() {
     lifecycle.withLock { $0.isStopRequested = true }
     if let runtime = runtime.load() { runtime.stop() } else { endWithoutRunning(.success(())) }

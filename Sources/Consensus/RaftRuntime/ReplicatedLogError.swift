@@ -4,9 +4,7 @@ package import Raft
 /// The reason that a request to a replicated log failed.
 ///
 /// Check `mayHaveTakenEffect` before retrying a write. If it is `true`, a retry could apply the
-/// write twice, unless the write has an idempotency key or a condition. catch where error.code == .notLeader || error.code == .overloaded {
-///       // The entry was not appended. It is safe to retry.
-///     }
+/// write twice, unless the write has an idempotency key or a condition.
 public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvertible {
   /// A category of failure. Future versions may add codes, so a `switch` needs a `default` case.
   public struct Code: Hashable, Sendable, CustomStringConvertible {

@@ -59,6 +59,9 @@ final class ApplyScheduler: @unchecked Sendable {
     self.context = context
   }
 
+  /// Whether a request waits for an entry after `applied`.
+  func hasWaiters(after applied: LogIndex) -> Bool { state != .failed && awaitedIndex > applied }
+
   func advanceTarget(to index: LogIndex) { target = max(target, index) }
 
   /// Exempts the entries up to `index` from the batching delay, because a request waits for them.

@@ -13,6 +13,9 @@ import RaftNode
 ///   the node, the remaining effects and events are dropped.
 /// - The event loop never blocks. Blocking work runs on a lane and reports back with an event.
 final class NodeLoop: NodeContext, @unchecked Sendable {
+  /// How long a graceful shutdown waits for pending requests.
+  private static let drainTimeout = Duration.seconds(1)
+
   private(set) var stage = NodeStage.idle
   let proposals: ProposalPipeline
   let subscriptions: CommitSubscriptions
@@ -270,8 +273,27 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     guard !isStopping else { return }
     isStopping = true
     guard let member = stage.member else { return finish(nil) }
-    guard let successor = member.node.status.successor else { return step(.close) }
-    member.membership.transferLeadership(to: successor) { [self] _ in step(.close) }
+    proposals.close()
+    let timeout = options.node.raft.electionTimeout
+    guard let successor = member.node.status.successor else {
+      return closeWhenDrained(until: host.now + Self.drainTimeout)
+    }
+    member.membership.transferLeadership(to: successor) { [self] _ in
+      // Followers forward proposals to this node until they learn of the new term. If it closed its
+      // connections now, the outcome of those proposals would be unknown.
+      host.execute(at: host.now + timeout) { [self] in
+        closeWhenDrained(until: host.now + Self.drainTimeout)
+      }
+    }
+  }
+
+  /// Closes the log once the accepted requests have completed, or at `deadline`.
+  private func closeWhenDrained(until deadline: Duration) {
+    guard let member = stage.member else { return }
+    guard host.now < deadline, member.node.roleKind != .halted,
+      proposals.hasPendingProposals || member.applyScheduler.hasWaiters(after: member.node.applied)
+    else { return step(.close) }
+    host.execute(at: host.now + .milliseconds(2)) { [self] in closeWhenDrained(until: deadline) }
   }
 
   func stateMachineFailed(_ reason: String) {

@@ -182,6 +182,13 @@ final class ProposalPipeline: @unchecked Sendable {
     for deliver in exchange(&delayedRejections, with: []) { deliver() }
   }
 
+  // MARK: Shutdown
+
+  /// Rejects future proposals. Those that were submitted earlier continue.
+  func close() { queue.close() }
+
+  var hasPendingProposals: Bool { requests.hasBatchesInFlight || queue.count > 0 }
+
   /// Fails all pending and future requests. Proposals in flight have an unknown outcome.
   func shutdown(_ reason: HaltReason) {
     isShutDown = true

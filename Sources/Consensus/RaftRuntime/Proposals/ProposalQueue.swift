@@ -119,7 +119,7 @@ package final class ProposalQueue: Sendable {
     var isWakeupPending = false
     /// The number of queued proposals at which to wake the event loop.
     var wakeupThreshold = 1
-    /// The reason for rejecting all proposals, once the queue has shut down.
+    /// The reason for rejecting new proposals, once the queue is closed.
     var haltReason: HaltReason?
 
     /// True if the next batch to be dequeued can accept more proposals.
@@ -247,6 +247,9 @@ package final class ProposalQueue: Sendable {
       return (0..<expired).compactMap { _ in queue.popFirst() }
     }
   }
+
+  /// Rejects future proposals, but keeps the queued ones.
+  func close() { queue.withLock { $0.haltReason = $0.haltReason ?? .closed } }
 
   /// Rejects all queued and future proposals.
   package func shutdown(_ reason: HaltReason = .closed) {
