@@ -104,6 +104,11 @@ package final class NodeRuntime: Sendable {
     try await waitingForLeader(isForwarded: true) { unsafe read(SummaryWaiter($0), consistency) }
   }
 
+  /// Makes one attempt at a linearizable read, without waiting for a leader.
+  package func attemptLinearizableRead() async throws(ReplicatedLogError) -> AppliedState {
+    try await Promise.awaiting { unsafe read(SummaryWaiter($0)) }
+  }
+
   /// Waits until the entry at `index` is committed, and returns a page that starts there.
   ///
   /// If `last` is set, the page ends there at the latest, and the wait lasts about `leaderTimeout`.

@@ -57,11 +57,9 @@ package final class SimulatedWorld: Sendable {
     PeerAddress(id: id, host: "node\(id)", port: 1)
   }
 
+  /// Returns the node at `address`, or an unused ID if it is not the address of a simulated node.
   static func id(at address: PeerAddress) -> NodeID {
-    guard let id = NodeID(address.host.trimmingPrefix("node")) else {
-      preconditionFailure("\(address) is not the address of a simulated node")
-    }
-    return id
+    NodeID(address.host.trimmingPrefix("node")) ?? .max
   }
 
   func add(_ host: SimulatedHost) { state.withLock { $0.hosts[host.id] = host } }
