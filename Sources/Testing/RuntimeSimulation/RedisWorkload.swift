@@ -9,17 +9,24 @@ import RaftSimulation
 /// Redis clients that send pipelines of commands, or retry writes in a `RAFT SESSION`.
 final class RedisWorkload: Workload, @unchecked Sendable {
   typealias Cluster = RuntimeCluster<RedisWorkload>
+  typealias Node = ReplicatedStateMachine<KeyspaceMachine>
 
   private var services: [NodeID: (host: SimulatedHost, service: ClientService)] = [:]
   private var connections: [NodeID: [RedisConnection]] = [:]
 
-  static func makeMachine() -> sending KeyspaceMachine { KeyspaceMachine() }
+  func makeNode(_ configuration: NodeConfiguration) -> Node { Node(configuration: configuration) }
 
-  static func value(of key: Int, in machine: KeyspaceMachine) -> UInt64? {
-    guard case .bulk(let text) = machine.keyspace.execute(.get(Array("\(key)".utf8))) else {
-      return nil
+  func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?] {
+    try await oracle.readAllKeys { keys in
+      try await node.read { machine in
+        keys.map { key in
+          guard case .bulk(let text) = machine.keyspace.execute(.get(Array("\(key)".utf8))) else {
+            return nil
+          }
+          return UInt64(String(decoding: text, as: UTF8.self))
+        }
+      }
     }
-    return UInt64(String(decoding: text, as: UTF8.self))
   }
 
   func runClient(on cluster: Cluster, _ random: inout SplitMix64) async {
@@ -55,7 +62,7 @@ final class RedisWorkload: Workload, @unchecked Sendable {
       let arguments = prefix + ["\(id)", "\(number)"] + call.arguments
       var result = RuntimeOracle.Outcome.rejected
       for _ in 0..<5 {
-        if result == .unknown { oracle.count(.sessionRetry) }
+        if result == .unknown { oracle.count(.retry) }
         let reply = await request(arguments, to: cluster.randomNode(&random), of: cluster)
         let attempt = outcome(of: reply, oracle)
         if attempt != .rejected { result = attempt }

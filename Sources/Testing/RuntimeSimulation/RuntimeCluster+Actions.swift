@@ -96,7 +96,7 @@ extension RuntimeCluster {
   private func request(
     _ event: RuntimeRunResult.Event, _ body: @escaping @Sendable () async throws -> Void
   ) {
-    tasks.start("\(event) request") { [oracle] in
+    startTask("\(event) request") { [oracle] in
       do {
         try await body()
         oracle.count(event)
@@ -125,11 +125,11 @@ extension RuntimeCluster {
       added = NodeID(nodes.nodes.count + 1)
       try nodes.join(added)
     }
-    request(.membershipChange) { [address = nodes.address(of: added)] in
+    request(.membershipChange) { [added, address = nodes.address(of: added)] in
       switch choice {
-      case 0: try await log.add(address)
-      case 1: try await log.add(address, replacing: node)
-      case 2: try await log.addLearner(address)
+      case 0: try await log.add(added, at: address)
+      case 1: try await log.add(added, at: address, replacing: node)
+      case 2: try await log.addLearner(added, at: address)
       case 3: try await log.promote(node)
       default: try await log.remove(node)
       }

@@ -8,33 +8,45 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   let plan: RuntimePlan
   let workload: Clients
   let oracle: RuntimeOracle
-  let nodes: TestCluster<Clients.Machine>
-  let tasks: SimulatedTasks
+  let nodes: TestCluster<Clients.Node>
+  /// The names of the tasks that have not finished.
+  private(set) var unfinishedTasks: [String] = []
   /// Whether the clients may start new requests.
   private var hasLoad = true
   private var restartTimes: [NodeID: Duration] = [:]
   private var random: SplitMix64
 
   var world: SimulatedWorld { oracle.world }
+  var tasks: SimulatedTasks { nodes.tasks }
   /// The winner of the latest election, which may no longer be the leader.
   var lastLeader: NodeID? { oracle.leaders.max { $0.key < $1.key }?.value }
 
   init(_ plan: RuntimePlan, _ workload: Clients, _ oracle: RuntimeOracle, seed: UInt64) throws {
     (self.plan, self.workload, self.oracle) = (plan, workload, oracle)
     random = SplitMix64(seed: seed)
-    tasks = SimulatedTasks(in: oracle.world)
-    // The Redis server waits for a leader itself.
-    nodes = try TestCluster(
-      nodes: plan.nodes, in: oracle.world, options: plan.options,
-      leaderTimeout: plan.usesRedis ? .zero : plan.leaderTimeout, logger: oracle.logger
-    ) { _ in Clients.makeMachine() }
+    nodes = try TestCluster(nodes: plan.nodes, seed: seed, in: oracle.world) {
+      var configuration = $0
+      configuration.options = plan.options
+      configuration.logger = oracle.logger
+      // The Redis server waits for a leader itself.
+      configuration.requestTimeout = plan.clientKind == .redis ? .zero : plan.leaderTimeout
+      return workload.makeNode(configuration)
+    }
+  }
+
+  func startTask(_ name: String, _ body: @escaping @Sendable () async -> Void) {
+    unfinishedTasks.append(name)
+    tasks.start { [self] in
+      await body()
+      unfinishedTasks.remove(at: unfinishedTasks.firstIndex(of: name)!)
+    }
   }
 
   /// Runs the clients and performs the actions, and starts the liveness phase at `end`.
   func run(_ actions: [RuntimeAction], until end: Duration) throws {
     defer { shutdown() }
     for client in 1...plan.clients {
-      tasks.start("client \(client)") { [self, generator = random.split()] in
+      startTask("client \(client)") { [self, generator = random.split()] in
         var random = generator
         while hasLoad {
           await workload.runClient(on: self, &random)

@@ -33,7 +33,12 @@ package struct RuntimeExplorer {
         .run(subset ?? actions, until: actions.last?.time ?? .zero)
     }
     do {
-      if plan.usesRedis { try run(RedisWorkload()) } else { try run(LibraryWorkload()) }
+      switch plan.clientKind {
+      case .redis: try run(RedisWorkload())
+      case .inMemory: try run(StateMachineWorkload<Registers>())
+      case .persistent: try run(StateMachineWorkload<RegisterDatabase>(seed: clusterSeed &+ 1))
+      case .log: try run(LogWorkload(usesPolicies: clusterSeed.isMultiple(of: 3)))
+      }
     } catch {
       oracle.recordViolation("a node failed to start: \(error)")
     }

@@ -42,7 +42,7 @@ final class RuntimeOracle: @unchecked Sendable {
   }
 
   /// All keys allocated so far, including those that the clients no longer use.
-  var keys: Range<Int> { unresolvedWrites.indices }
+  private var keys: Range<Int> { unresolvedWrites.indices }
   var logger: Logger { Logger(label: "raftlog") { _ in Handler(oracle: self) } }
   private var timestamp: String { "\(world.now / 1000) us" }
 
@@ -82,7 +82,7 @@ final class RuntimeOracle: @unchecked Sendable {
       random.pick([.increment, .increment, .write(value), .exchange(value)]), key: activeKeys[slot])
   }
 
-  func begin(_ input: RegisterModel.Input, key: Int) -> Call {
+  private func begin(_ input: RegisterModel.Input, key: Int) -> Call {
     clock += 1
     if input != .read { unresolvedWrites[key] += 1 }
     note("call \(clock) on key \(key): \(input)")
@@ -104,6 +104,14 @@ final class RuntimeOracle: @unchecked Sendable {
       count(.unknownOutcome)
       history.append(.init(key: "\(call.key)", call.input, from: call.begin))
     }
+  }
+
+  /// Adds a read of every key to the history. `read` returns the values of the keys.
+  func readAllKeys(_ read: (Range<Int>) async throws -> [UInt64?]) async rethrows -> [UInt64?] {
+    let calls = keys.map { begin(.read, key: $0) }
+    let values = try await read(keys)
+    for (call, value) in zip(calls, values) { end(call, .completed(.value(value))) }
+    return values
   }
 
   func checkHistory() {

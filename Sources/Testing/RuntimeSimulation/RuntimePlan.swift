@@ -5,10 +5,11 @@ import RaftLogTesting
 
 /// The cluster, clients and kinds of action that a seed selects.
 package struct RuntimePlan: Sendable {
+  enum ClientKind { case redis, inMemory, persistent, log }
+
   let nodes: Int
   let clients: Int
-  /// Whether the clients use the Redis server instead of calling `ReplicatedLog`.
-  let usesRedis: Bool
+  let clientKind: ClientKind
   let leaderTimeout: Duration
   /// The kinds of action that this run may perform: `heal` and about half of the others, chosen at
   /// random. Omitting some kinds exercises the rest more intensively (swarm testing).
@@ -18,7 +19,7 @@ package struct RuntimePlan: Sendable {
   init(_ random: inout SplitMix64) {
     nodes = random.pick([1, 2, 3, 3, 3, 3, 4, 5])
     clients = 2 + random.next(below: 4)
-    usesRedis = !random.oneIn(3)
+    clientKind = random.pick([.redis, .redis, .inMemory, .persistent, .log])
     leaderTimeout = .milliseconds(random.pick([0, 50, 1000]))
     kinds = RuntimeAction.Kind.allCases.filter { $0 == .heal || random.oneIn(2) }
     options.engine.manifestHeadroomBytes = 1 << 10
@@ -41,7 +42,7 @@ package struct RuntimePlan: Sendable {
 
   /// A one-line description for failure reports.
   package var summary: String {
-    "\(nodes) nodes; \(clients) \(usesRedis ? "Redis" : "library") clients; "
+    "\(nodes) nodes; \(clients) \(clientKind) clients; "
       + "leader timeout \(leaderTimeout); actions: "
       + kinds.map { "\($0)" }.joined(separator: ", ")
   }

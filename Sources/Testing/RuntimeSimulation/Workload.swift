@@ -1,12 +1,12 @@
 import LogFormat
 import RaftLog
 
-/// A state machine with integer registers, and the clients that access them.
+/// A kind of node, and the clients that access it.
 protocol Workload: Sendable {
-  associatedtype Machine: StateMachine
+  associatedtype Node: ClusterNode
 
-  static func makeMachine() -> sending Machine
-  static func value(of key: Int, in machine: Machine) -> UInt64?
+  /// Creates a node, each time that it starts.
+  func makeNode(_ configuration: NodeConfiguration) -> Node
 
   /// Sends a few requests as one client and reports their outcomes to the oracle.
   ///
@@ -16,6 +16,13 @@ protocol Workload: Sendable {
   /// Returns whether a node accepts and applies a write.
   func write(on node: NodeID, of cluster: RuntimeCluster<Self>) async -> Bool
 
+  /// Reads the entire state of a node, and reports the result to the oracle.
+  func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?]
+
   /// Closes the client connections of a node, if the clients have any.
   func disconnectClients(of node: NodeID)
+}
+
+extension Workload {
+  func disconnectClients(of node: NodeID) {}
 }

@@ -8,7 +8,7 @@ struct RuntimeCommand: ParsableCommand {
     commandName: "runtime",
     abstract: "Tests the node runtime and the Redis server under random faults.",
     discussion: """
-      Runs the production event loop, handshakes, client sessions and Redis server on simulated \
+      Runs the production event loop, handshakes, embedding API and Redis server on simulated \
       hosts, and checks that the history of concurrent clients is linearizable. Each run ends with \
       a liveness phase, in which faults stop, all requests must complete and all members must \
       converge. A failing run prints its seed and a reduced list of actions that still fails. The \

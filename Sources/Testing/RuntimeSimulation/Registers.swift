@@ -1,0 +1,65 @@
+import LogBuffers
+import LogFormat
+import RaftLog
+import Synchronization
+
+/// Integer registers in memory.
+///
+/// The command `KEY` increments a register, and `KEY VALUE` sets it. The output is the previous
+/// value, where 0 denotes an empty register.
+struct Registers: StateMachine, Codable, Sendable {
+  static var codec: CommandCodec<[Int], Int> {
+    let numbers = LogCodec<[Int]>(
+      encode: { Bytes($0.map(String.init).joined(separator: " ")) },
+      decode: { $0.text.split(separator: " ").map { Int($0)! } })
+    return CommandCodec(
+      command: numbers, output: LogCodec(encode: { Bytes("\($0)") }, decode: { Int($0.text)! }))
+  }
+
+  private(set) var values: [Int: Int] = [:]
+
+  mutating func apply(_ command: [Int], context: CommandContext) -> Int {
+    let previous = values[command[0]] ?? 0
+    values[command[0]] = command.count == 2 ? command[1] : previous + 1
+    return previous
+  }
+}
+
+/// `Registers` in a simulated database, whose transactions are atomic but not synced.
+final class RegisterDatabase: PersistentStateMachine {
+  private struct Contents: Codable {
+    var registers = Registers()
+    var checkpoint: [Int: [UInt8]] = [:]
+  }
+
+  /// The contents after each of the most recent transactions.
+  private let versions = Mutex([Contents()])
+  private var contents: Contents { versions.withLock { $0.last! } }
+
+  var registers: Registers { contents.registers }
+
+  /// Undoes up to `count` transactions, as a power failure would.
+  func rollBack(_ count: Int) { versions.withLock { $0.removeLast(min(count, $0.count - 1)) } }
+
+  private func commit(_ contents: Contents) { versions.withLock { $0 = $0.suffix(3) + [contents] } }
+
+  func lastCheckpoint() -> Checkpoint? {
+    Checkpoint(rows: contents.checkpoint.map { Checkpoint.Row(id: $0, value: $1) })
+  }
+
+  func apply(_ batch: CommandBatch<[Int], Int>) throws -> [Int] {
+    var next = contents
+    let outputs = batch.map { next.registers.apply($0.command, context: .init(index: $0.index)) }
+    for row in try batch.checkpoint(outputs).rows { next.checkpoint[row.id] = row.value.array }
+    commit(next)
+    return outputs
+  }
+
+  func snapshot() -> StateCapture {
+    { [contents] in try $0.write(LogCodec.json(Contents.self).encode(contents)) }
+  }
+
+  func restore(from reader: inout StateReader) throws {
+    commit(try LogCodec.json(Contents.self).decode(reader.readAll()))
+  }
+}
