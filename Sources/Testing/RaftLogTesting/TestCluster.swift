@@ -24,7 +24,7 @@ package import SimulatedIO
 ///
 /// Use a cluster from one test, and from the closures that the test passes to it. It runs those
 /// closures one step at a time.
-public final class TestCluster<Node: ClusterNode>: @unchecked Sendable {
+public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   private struct Member {
     var disk: SimulatedDisk
     var host: SimulatedHost

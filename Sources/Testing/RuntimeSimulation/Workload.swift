@@ -1,9 +1,10 @@
 import LogFormat
 import RaftLog
+import RaftLogTesting
 
 /// A kind of node, and the clients that access it.
 protocol Workload: Sendable {
-  associatedtype Node: ClusterNode
+  associatedtype Node: TestableNode
 
   /// Creates a node, each time that it starts.
   func makeNode(_ configuration: NodeConfiguration) -> Node
