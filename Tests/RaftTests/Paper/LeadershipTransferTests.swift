@@ -36,6 +36,51 @@ import Testing
     #expect(cluster[3].role == .leader && cluster.node(3).terms.prefix(6) == [1, 1, 1, 1, 1, 1])
   }
 
+  /// The target has the entry, but the leader has not synced it and node 2 is unreachable.
+  @Test func timeoutNowWaitsForPendingProposals() throws {
+    let cluster = try makeCluster()
+    cluster.autoCompletes = false
+    let proposal = cluster.propose(1)
+    _ = cluster.transferLeadership(1, to: 3)
+    cluster.deliver { $0.to == 3 }
+    cluster.completeWrites(3)
+    cluster.deliver { $0.from == 3 }
+    #expect(!cluster.inFlight.contains { $0.envelope.isTimeoutNow })
+    cluster.completeWrites(1)
+    #expect(cluster.outcome(1, proposal) == .done(LogPosition(term: 1, index: 2)))
+    #expect(cluster.inFlight.contains { $0.envelope.isTimeoutNow })
+  }
+
+  /// The proposal reaches the old leader only after the transfer, or not at all.
+  @Test(arguments: [2, 3] as [NodeID], [false, true])
+  func forwardedProposalAwaitsTheFormerLeader(_ follower: NodeID, isLost: Bool) throws {
+    let cluster = try makeCluster()
+    let late = cluster.propose(follower)
+    let packet = try #require(cluster.inFlight.last)
+    cluster.drop()
+    _ = cluster.transferLeadership(1, to: 3)
+    cluster.deliver()
+    #expect(cluster[3].role == .leader && cluster.outcome(follower, late) == nil)
+    let next = cluster.propose(follower)
+    #expect(cluster.outcome(follower, next) == .rejected(.notLeader(hint: 3)))
+    if !isLost { cluster.deliver(packet) }
+    cluster.advanceTime(cluster.options.electionTimeout * 2)
+    #expect(cluster.outcome(follower, late) == (isLost ? .unknown : .rejected(.notLeader(hint: 3))))
+  }
+
+  @Test func formerLeaderDoesNotRejectADuplicateOfAnAppendedProposal() throws {
+    let cluster = try makeCluster()
+    let proposal = cluster.propose(2)
+    let packet = try #require(cluster.inFlight.last)
+    cluster.deliver { $0.to != 2 }
+    cluster.drop()
+    _ = cluster.transferLeadership(1, to: 3)
+    cluster.deliver()
+    cluster.deliver(packet)
+    cluster.deliver()
+    #expect(cluster[3].role == .leader && cluster.outcome(2, proposal) == .unknown)
+  }
+
   /// "If leadership transfer does not complete after about an election timeout, the prior leader
   /// aborts the transfer and resumes accepting client requests."
   @Test func transferIsAbortedAfterTimeout() throws {
