@@ -146,7 +146,7 @@ import Testing
     try await withNode { port, node in
       try await Client.withConnection(port) { client in
         try await client.expect("SET a 1\n+OK")
-        for line in ["\tline", "\u{1}", "", "\nKV", "line"] { try await node.append([Bytes(line)]) }
+        for line in ["\tline", "\u{1}", "", "\nKV", "line"] { try await node.perform(Bytes(line)) }
         try await client.expect("GET a\n$1 ~ 1\nDBSIZE\n:1")
       }
     }
@@ -158,7 +158,7 @@ import Testing
     let error = await #expect(throws: NodeError.self) {
       try await withNode { port, node in
         try await Client.withConnection(port) { try await $0.expect("SET a 1\n+OK") }
-        _ = try? await node.append([Bytes("\nKV:\u{3}")])
+        _ = try? await node.perform(Bytes("\nKV:\u{3}"))
         while (try? await node.read { $0.keyspace.count }) != nil {}
       }
     }

@@ -10,9 +10,15 @@ import Testing
 /// Tests timing-dependent behavior deterministically, using embedded channels and a simulated
 /// cluster.
 @Suite struct SimulatedClientTests {
-  private let cluster: TestCluster<KeyspaceMachine>
+  private let cluster: TestCluster<ReplicatedStateMachine<KeyspaceMachine>>
 
-  init() throws { cluster = try TestCluster(leaderTimeout: .zero) { _ in KeyspaceMachine() } }
+  init() throws {
+    cluster = try TestCluster {
+      var configuration = $0
+      configuration.requestTimeout = .zero
+      return ReplicatedStateMachine(configuration: configuration)
+    }
+  }
 
   /// Connects a new client to `node`.
   private func connect(to node: NodeID) throws -> EmbeddedChannel {

@@ -3,6 +3,7 @@ import NIOCore
 import NIOPosix
 import RESPServer
 import Raft
+import RaftClusterTools
 import RaftLog
 import RaftTransport
 import TestSupport
@@ -20,17 +21,16 @@ func withServer(
 func withNode(
   leaderTimeout: Duration = .zero,
   _ configure: (inout ServerOptions) -> Void = { _ in },
-  _ body: @Sendable (Int, ReplicatedLog<KeyspaceMachine>) async throws -> Void
+  _ body: @Sendable (Int, ReplicatedStateMachine<KeyspaceMachine>) async throws -> Void
 ) async throws {
   let directory = TemporaryDirectory()
   defer { withExtendedLifetime(directory) {} }
   let logger = Logger(label: "silent") { _ in SwiftLogNoOpLogHandler() }
-  let host = try TCPHost(logger: logger)
-  var nodeOptions = ReplicatedLogOptions(
-    id: 1, path: directory.path, peers: [PeerAddress(id: 1, host: "127.0.0.1", port: 0)],
-    logger: logger)
-  nodeOptions.leaderTimeout = leaderTimeout
-  let node = try ReplicatedLog(nodeOptions, machine: KeyspaceMachine()) { host }
+  let address = "127.0.0.1:\(try await LocalCluster.reservePorts(1)[0])"
+  var configuration = NodeConfiguration(directory: directory.path, members: [1: address])
+  (configuration.logger, configuration.requestTimeout) = (logger, leaderTimeout)
+  let node = ReplicatedStateMachine<KeyspaceMachine>(configuration: configuration)
+  let host = try node.prepare { try TCPHost(logger: logger) }
   var options = ServerOptions(host: "127.0.0.1", port: 0)
   configure(&options)
   let server = RESPServer(node, on: host, options, logger: logger)

@@ -10,24 +10,20 @@ import Testing
   ///
   /// A payload of zero adds 1 and then throws, which leaves the state partially updated. A negative
   /// payload adds 1 and disables automatic snapshots.
-  private struct Sum: StateMachine {
+  private struct Sum: StateMachine, SnapshotDeclining, Codable {
     var value = 0
     /// Set to `false` by a negative payload, to simulate data that exists only in the log.
     var allowsAutomaticSnapshots = true
 
-    mutating func apply(_ entry: CommittedEntry) throws -> Int {
-      let number = Int(entry.payload.text) ?? 0
+    mutating func apply(_ number: Int, context: CommandContext) throws -> Int {
       value += max(number, 1)
       if number < 0 { allowsAutomaticSnapshots = false }
       if number == 0 { throw CancellationError() }
       return value
     }
-
-    func capture() -> StateCapture { { _ in } }
-    mutating func restore(_ state: inout StateReader) {}
   }
 
-  private let applier = Applier(Sum())
+  private let applier = Applier(InMemoryReplica(Sum(), codec: .json))
   private let results = ResultRecorder()
 
   private func batch(_ first: LogIndex, _ numbers: [Int]) throws -> StoredBatch {
@@ -62,10 +58,10 @@ import Testing
   @Test func waitersCompleteWhenTheirIndexIsApplied() throws {
     awaitOutput(2)
     read(at: 3)
-    #expect(try applier.apply([try batch(1, [1, 2])]) == 2)
+    #expect(try applier.apply([try batch(1, [1, 2])]).index == 2)
     #expect(results.all == ["2: 3"])
     // Entries 1 and 2 are delivered again and must not be reapplied.
-    #expect(try applier.apply([try batch(1, [1, 2, 3])]) == 3)
+    #expect(try applier.apply([try batch(1, [1, 2, 3])]).index == 3)
     awaitOutput(3)
     #expect(results.all == ["2: 3", "read 6", "3: unknown"])
   }
@@ -84,22 +80,22 @@ import Testing
   /// only in the log. It cannot decline an explicitly requested snapshot.
   @Test func disablingAutomaticSnapshotsStillAllowsRequestedOnes() throws {
     _ = try applier.apply([try batch(1, [1])])
-    #expect(try applier.capture(isRequested: false)?.0 == 1)
+    #expect(try applier.capture(isRequested: false)?.0.index == 1)
     _ = try applier.apply([try batch(2, [-1])])
     #expect(try applier.capture(isRequested: false) == nil)
-    #expect(try applier.capture(isRequested: true)?.0 == 2)
+    #expect(try applier.capture(isRequested: true)?.0.index == 2)
   }
 
   /// Once `apply` has thrown, the state may be partially updated, so all later reads, captures and
   /// applies fail.
   @Test func failedStateMachineIsNeverUsedAgain() throws {
     awaitOutput(2)
-    #expect(throws: CancellationError.self) { try applier.apply([try batch(1, [5, 0])]) }
+    #expect(throws: StateError.self) { try applier.apply([try batch(1, [5, 0])]) }
     read(at: 1)
     #expect(throws: (any Error).self) { _ = try applier.capture(isRequested: true) }
     #expect(throws: (any Error).self) { try applier.apply([try batch(2, [1])]) }
     applier.shutdown()
-    #expect(results.all == ["not read", "2: unknown"])
+    #expect(results.all == ["2: unknown", "not read"])
   }
 
   /// `expireWaiters` fails the requests that have been waiting for a missing entry since the given

@@ -11,9 +11,9 @@ import ServiceLifecycle
 import TestSupport
 import Testing
 
-/// Tests the public `ReplicatedLog` API on clusters with real threads, sockets and disks.
+/// Tests the public API on clusters with real threads, sockets and disks.
 @Suite struct ClusterTests {
-  private typealias Node = ReplicatedLog<Counter>
+  private typealias Node = ReplicatedStateMachine<Counter>
 
   /// Runs a three-node cluster for the duration of `body`.
   private static func withCluster(
@@ -22,11 +22,10 @@ import Testing
     let peers = try await ReplicatedLogTests.addresses(3)
     let directories = peers.map { _ in TemporaryDirectory() }
     defer { withExtendedLifetime(directories) {} }
-    let nodes = try zip(peers, directories).map { peer, directory in
-      try Node(
-        ReplicatedLogOptions.forTests(
-          id: peer.id, path: directory.path, peers: peers, logger: silentLogger),
-        machine: Counter())
+    let nodes = zip(peers, directories).map { peer, directory in
+      Node(
+        NodeConfiguration.forTests(
+          id: peer.id, path: directory.path, peers: peers, logger: silentLogger))
     }
     try await withThrowingTaskGroup { group in
       for node in nodes {
@@ -52,7 +51,7 @@ import Testing
     try await Self.withCluster { nodes in
       for round in 0..<10 {
         for (i, node) in nodes.enumerated() {
-          let value = try await node.perform(Bytes("\(round) \(i)"))
+          let value = try await node.perform("\(round) \(i)")
           #expect(value == round * 3 + i + 1)
         }
       }
@@ -66,11 +65,11 @@ import Testing
   /// Concurrent commands are batched, so each output must be routed back to its caller.
   @Test func concurrentCommandsReceiveTheirOwnOutputs() async throws {
     try await Self.withCluster { nodes in
-      _ = try await nodes[0].perform(Bytes("first"))
+      _ = try await nodes[0].perform("first")
       let values = try await withThrowingTaskGroup { group in
         for i in 0..<300 {
           group.addTask {
-            try await nodes[i % 3].perform(Bytes("entry \(i)"))
+            try await nodes[i % 3].perform("entry \(i)")
           }
         }
         var values: [Int] = []
@@ -81,34 +80,17 @@ import Testing
     }
   }
 
-  @Test func subscriberReceivesCommittedEntriesInOrder() async throws {
-    try await Self.withCluster { nodes in
-      async let received = {
-        var texts: [String] = []
-        for try await entry in nodes[2].committed() {
-          texts.append(entry.payload.text)
-          if texts.count == 20 { break }
-        }
-        return texts
-      }()
-      for i in 0..<20 {
-        _ = try await nodes[i % 2].append([Bytes("entry \(i)")])
-      }
-      #expect(try await received == (0..<20).map { "entry \($0)" })
-    }
-  }
-
   /// A leader transfers leadership when it is stopped, so that the remaining nodes need not wait
   /// for an election timeout.
   @Test func stoppingLeaderTransfersLeadership() async throws {
     try await Self.withCluster { nodes in
-      _ = try await nodes[0].perform(Bytes("first"))
+      _ = try await nodes[0].perform("first")
       let leader = try await Self.leader(of: nodes)
-      let term = try await leader.status()?.hardState.term ?? 0
+      let term = try await leader.status()?.term ?? 0
       leader.stop()
       let others = nodes.filter { $0 !== leader }
       let next = try await Self.leader(of: others)
-      #expect(try await next.status()?.hardState.term == term + 1)
+      #expect(try await next.status()?.term == term + 1)
     }
   }
 
@@ -121,10 +103,10 @@ import Testing
 
   // MARK: One node
 
-  private static func makeOptions(_ directory: TemporaryDirectory) async throws
-    -> ReplicatedLogOptions
+  private static func makeConfiguration(_ directory: TemporaryDirectory) async throws
+    -> NodeConfiguration
   {
-    ReplicatedLogOptions.forTests(
+    NodeConfiguration.forTests(
       id: 1, path: directory.path, peers: try await ReplicatedLogTests.addresses(1),
       logger: silentLogger)
   }
@@ -132,16 +114,16 @@ import Testing
   @Test func restartRestoresStateFromSnapshotAndLog() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    let first = try Node(try await Self.makeOptions(directory), machine: Counter())
+    let first = Node(try await Self.makeConfiguration(directory))
     async let firstTask: Void = first.run()
     for text in ["a", "b"] {
-      _ = try await first.perform(Bytes(text))
+      _ = try await first.perform(text)
     }
     #expect(try await first.takeSnapshot() == 3)
-    _ = try await first.perform(Bytes("c"))
+    _ = try await first.perform("c")
     first.stop()
     try await firstTask
-    let second = try Node(try await Self.makeOptions(directory), machine: Counter())
+    let second = Node(try await Self.makeConfiguration(directory))
     async let secondTask: Void = second.run()
     let texts = try await second.read { $0.texts }
     #expect(texts == ["a", "b", "c"])
@@ -153,13 +135,13 @@ import Testing
   @Test func concurrentSnapshotRequestsAllComplete() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    let node = try Node(try await Self.makeOptions(directory), machine: Counter())
+    let node = Node(try await Self.makeConfiguration(directory))
     async let nodeTask: Void = node.run()
-    _ = try await node.perform(Bytes("first"))
+    _ = try await node.perform("first")
     try await withThrowingTaskGroup { group in
       for i in 0..<20 {
         group.addTask {
-          _ = try await node.perform(Bytes("entry \(i)"))
+          _ = try await node.perform("entry \(i)")
           #expect(try await node.takeSnapshot() > 2)
         }
       }
@@ -172,17 +154,17 @@ import Testing
   @Test func invalidAppendsDoNotAffectConcurrentAppends() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    var options = try await Self.makeOptions(directory)
-    options.node.engine.entryBytesMax = 100
-    let node = try Node(options, machine: Counter())
+    var configuration = try await Self.makeConfiguration(directory)
+    configuration.options.engine.entryBytesMax = 100
+    let node = ReplicatedLog(configuration: configuration)
     async let nodeTask: Void = node.run()
-    _ = try await node.perform(Bytes("first"))
+    try await node.append("first".utf8)
     let codes = await withTaskGroup { group in
       for i in 0..<100 {
         group.addTask {
           let text = String(repeating: "x", count: i % 2 == 0 ? 10 : 101)
           do throws(ReplicatedLogError) {
-            try await node.append(i == 50 ? [] : [Bytes(text)])
+            try await node.append(contentsOf: i == 50 ? [] : [Bytes(text)])
             return "done"
           } catch {
             return error.code.description
@@ -202,10 +184,10 @@ import Testing
   {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    let node = try Node(try await Self.makeOptions(directory), machine: Counter())
+    let node = Node(try await Self.makeConfiguration(directory))
     if isStarted {
       async let nodeTask: Void = node.run()
-      _ = try await node.perform(Bytes("first"))
+      _ = try await node.perform("first")
       node.stop()
       try await nodeTask
     } else {
@@ -213,11 +195,11 @@ import Testing
       try await node.run()
     }
     let requests: [@Sendable () async throws -> Void] = [
-      { try await node.append([Bytes("late")]) }, { _ = try await node.perform(Bytes("late")) },
-      { _ = try await node.read { $0.value } }, { _ = try await node.readLocally { $0.value } },
+      { try await node.perform("late") }, { _ = try await node.command(at: 1) },
+      { _ = try await node.read { $0.value } },
+      { _ = try await node.read(consistency: .local) { $0.value } },
       { _ = try await node.status() }, { try await node.takeSnapshot() },
       { try await node.change(.leaveJoint) }, { try await node.transferLeadership(to: 2) },
-      { for try await _ in node.committed(from: 9) {} },
     ]
     for (i, request) in requests.enumerated() {
       let error = await #expect(throws: ReplicatedLogError.self) { try await request() }
@@ -229,10 +211,10 @@ import Testing
   @Test func stateMachineErrorHaltsNodeAndFailsCommand() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
-    let node = try Node(try await Self.makeOptions(directory), machine: Counter())
+    let node = Node(try await Self.makeConfiguration(directory))
     let nodeTask = Task { try await node.run() }
     let error = await #expect(throws: ReplicatedLogError.self) {
-      try await node.perform(Bytes("fail"))
+      try await node.perform("fail")
     }
     #expect(error?.code == .unknownOutput)
     let reason = await #expect(throws: NodeError.self) { try await nodeTask.value }
@@ -244,13 +226,12 @@ import Testing
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     // Node 2 never starts, so nothing is committed.
-    let node = try Node(
-      ReplicatedLogOptions.forTests(
-        id: 1, path: directory.path, peers: peers, logger: silentLogger),
-      machine: Counter())
+    let node = ReplicatedLog(
+      configuration: .forTests(
+        id: 1, path: directory.path, peers: peers, logger: silentLogger))
     let service = Task { try await node.run() }
     let subscriber = Task {
-      var entries = node.committed().makeAsyncIterator()
+      var entries = node.follow().makeAsyncIterator()
       return try await entries.next()
     }
     subscriber.cancel()

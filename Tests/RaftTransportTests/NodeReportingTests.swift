@@ -17,15 +17,15 @@ import Testing
     until message: Logger.Message, reserveBytes: Int = 0
   ) async throws -> [InMemoryLogHandler.Entry] {
     handler.clear()
-    var options = ReplicatedLogOptions.forTests(
+    var configuration = NodeConfiguration.forTests(
       id: 1, path: temporary.path, peers: try await ReplicatedLogTests.addresses(1),
       logger: Logger(label: "test") { _ in handler })
-    options.node.engine.reserveBytes = reserveBytes
-    let node = try ReplicatedLog(options, machine: Counter())
+    configuration.options.engine.reserveBytes = reserveBytes
+    let node = ReplicatedStateMachine<Counter>(configuration)
     async let nodeTask: Void = node.run()
     do {
       defer { node.stop() }
-      _ = try await node.perform(Bytes("entry"))
+      _ = try await node.perform("entry")
       while !handler.entries.contains(where: { $0.message == message }) {
         try await Task.sleep(for: .milliseconds(1))
       }

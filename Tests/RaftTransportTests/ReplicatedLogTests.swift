@@ -15,7 +15,7 @@ import Testing
 
 /// Tests node startup, shutdown and handshakes with real threads, disks and loopback sockets.
 @Suite struct ReplicatedLogTests {
-  private typealias Node = ReplicatedLog<Counter>
+  private typealias Node = ReplicatedStateMachine<Counter>
 
   /// Returns loopback addresses for `count` nodes, on reserved ports.
   static func addresses(_ count: Int) async throws -> [PeerAddress] {
@@ -46,58 +46,36 @@ import Testing
     try await reusingServer.bind(host: "127.0.0.1", port: port).get().close()
   }
 
-  /// Appends `text`, waiting for a leader if necessary.
-  private static func append(
-    _ text: String, to node: Node
-  ) async throws(ReplicatedLogError) -> LogPosition {
-    try await node.append([Bytes(text)])
-  }
-
-  private static func makeNode(_ options: ReplicatedLogOptions) throws -> Node {
-    try ReplicatedLog(options, machine: Counter())
-  }
-
   /// Bootstraps a single-node cluster, then reopens the node with a peer list that includes
   /// non-members.
   private static func makeSoleMember(
     in directory: TemporaryDirectory, _ peers: [PeerAddress]
   ) async throws -> Node {
-    let first = try Self.makeNode(Self.makeOptions(1, directory, [peers[0]]))
+    let first = Node(Self.makeConfiguration(1, directory, [peers[0]]))
     async let bootstrapTask: Void = first.run()
-    _ = try await Self.append("first", to: first)
+    _ = try await first.perform("first")
     first.stop()
     try await bootstrapTask
-    return try Self.makeNode(Self.makeOptions(1, directory, peers))
+    return Node(Self.makeConfiguration(1, directory, peers))
   }
 
-  private static func makeOptions(
+  private static func makeConfiguration(
     _ id: NodeID, _ directory: TemporaryDirectory, _ peers: [PeerAddress]
-  ) -> ReplicatedLogOptions {
-    ReplicatedLogOptions.forTests(id: id, path: directory.path, peers: peers, logger: silentLogger)
-  }
-
-  @Test func initializerRejectsInvalidElectionTimeout() async throws {
-    let directory = TemporaryDirectory()
-    defer { withExtendedLifetime(directory) {} }
-    var options = Self.makeOptions(1, directory, try await Self.addresses(1))
-    options.node.raft.electionTimeout = .milliseconds(50)
-    let error = #expect(throws: NodeError.self) { _ = try Self.makeNode(options) }
-    #expect(error?.code == .invalidOptions)
+  ) -> NodeConfiguration {
+    NodeConfiguration.forTests(id: id, path: directory.path, peers: peers, logger: silentLogger)
   }
 
   @Test func singleNodeAcceptsAppendsUntilStopped() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(1)
-    let node = try Self.makeNode(Self.makeOptions(1, directory, peers))
+    let node = Node(Self.makeConfiguration(1, directory, peers))
     async let nodeTask: Void = node.run()
-    // Index 1 holds the entry that the leader appends when it is elected.
-    let position = try await Self.append("first", to: node)
-    #expect(position.index == 2)
+    #expect(try await node.perform("first") == 1)
     node.stop()
     try await nodeTask
     let error = await #expect(throws: ReplicatedLogError.self) {
-      try await node.append([Bytes("late")])
+      try await node.perform("late")
     }
     #expect(error?.code == .stopped)
     node.stop()
@@ -105,41 +83,22 @@ import Testing
     #expect(evidence.manifest?.state.isClosed == true)
   }
 
-  @Test func appendsOnThreeNodesGetDistinctIndices() async throws {
-    let peers = try await Self.addresses(3)
-    let directories = peers.map { _ in TemporaryDirectory() }
-    defer { withExtendedLifetime(directories) {} }
-    let nodes = try zip(peers, directories).map {
-      try Self.makeNode(Self.makeOptions($0.id, $1, peers))
-    }
-    try await withThrowingTaskGroup { group in
-      for node in nodes { group.addTask { try await node.run() } }
-      var indices: Set<LogIndex> = []
-      for (i, node) in nodes.enumerated() {
-        indices.insert(try await Self.append("entry \(i)", to: node).index)
-      }
-      #expect(indices.count == 3)
-      for node in nodes { node.stop() }
-      try await group.waitForAll()
-    }
-  }
-
   @Test func nodeWithInconsistentStateFailsWithReason() async throws {
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(1)
-    let first = try Self.makeNode(Self.makeOptions(1, directory, peers))
+    let first = Node(Self.makeConfiguration(1, directory, peers))
     async let nodeTask: Void = first.run()
-    _ = try await Self.append("first", to: first)
+    _ = try await first.perform("first")
     first.stop()
     try await nodeTask
     try resetHardState(in: directory)
-    let second = try Self.makeNode(Self.makeOptions(1, directory, peers))
+    let second = Node(Self.makeConfiguration(1, directory, peers))
     let error = await #expect(throws: LogError.self) { try await second.run() }
     #expect(error?.code == .corrupt)
     #expect(error?.message.contains("had reached term 1") == true, "\(String(describing: error))")
     let late = await #expect(throws: ReplicatedLogError.self) {
-      try await second.append([Bytes("late")])
+      try await second.perform("late")
     }
     #expect(late?.code == .stopped)
   }
@@ -163,9 +122,9 @@ import Testing
     let directory = TemporaryDirectory()
     defer { withExtendedLifetime(directory) {} }
     let peers = try await Self.addresses(1)
-    let node = try Self.makeNode(Self.makeOptions(1, directory, peers))
+    let node = Node(Self.makeConfiguration(1, directory, peers))
     async let nodeTask: Void = node.run()
-    _ = try await Self.append("first", to: node)
+    _ = try await node.perform("first")
     let foreignHello = Hello(
       PeerIdentity(
         id: 9, incarnation: UID(high: 1, low: 9), group: UID(high: 1, low: 1), isBootstrapped: true)
@@ -188,7 +147,7 @@ import Testing
     let peers = try await Self.addresses(2)
     let node = try await Self.makeSoleMember(in: directory, peers)
     async let nodeTask: Void = node.run()
-    _ = try await Self.append("second", to: node)
+    _ = try await node.perform("second")
     var forged = hello(2)
     forged.observedTerm = 1 << 40
     let reply = try await handshake(peers[0], with: forged)
@@ -196,7 +155,7 @@ import Testing
       Issue.record("expected a handshake reply, got \(String(describing: reply))")
       return
     }
-    _ = try await Self.append("third", to: node)
+    _ = try await node.perform("third")
     node.stop()
     try await nodeTask
   }
@@ -209,7 +168,7 @@ import Testing
     let peers = try await Self.addresses(2)
     let node = try await Self.makeSoleMember(in: directory, peers)
     async let nodeTask: Void = node.run()
-    _ = try await Self.append("second", to: node)
+    _ = try await node.perform("second")
     let forged = hello(2, boots: [Boot(counter: 1, random: 1)])
     let term = Term(1) << 40
     for receiver in [3, 2] as [NodeID] {

@@ -22,7 +22,7 @@ import Testing
       try await cluster.run(
         cluster.node(1, peers: peers, on: group), cluster.node(2, peers: peers, on: group)
       ) { nodes in
-        let count = try await nodes[0].perform(Bytes("a"))
+        let count = try await nodes[0].perform("a")
         #expect(count == round)
         // After a handshake, no timeout closes the connection.
         idle = try await ClientBootstrap(group: group).connect(
@@ -31,7 +31,7 @@ import Testing
         var buffer = ByteBuffer()
         buffer.writeFrame(.hello(hello(9).encoded))
         try await idle?.writeAndFlush(buffer).get()
-        try await nodes[0].readBarrier()
+        try await nodes[0].read { _ in }
       }
       try await idle?.closeFuture.get()
     }
@@ -69,7 +69,7 @@ import Testing
     let group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
     let error = await #expect(throws: NodeError.self) {
       try await cluster.run(cluster.node(1, peers: cluster.addresses, on: group)) {
-        try await $0[0].readBarrier()
+        try await $0[0].read { _ in }
         try await group.shutdownGracefully()
       }
     }

@@ -12,9 +12,9 @@ import Testing
     let (first, second) = (cluster.addresses[0], cluster.addresses[1])
     for _ in 1...2 {
       try await cluster.run(cluster.node(1, peers: [])) { nodes in
-        _ = try await nodes[0].perform(Bytes("a"))
+        _ = try await nodes[0].perform("a")
         let error = await #expect(throws: ReplicatedLogError.self) {
-          try await nodes[0].add(second)
+          try await nodes[0].add(2, at: second.address)
         }
         #expect(error?.message.contains("needs an address") == true)
       }
@@ -22,9 +22,9 @@ import Testing
     try await cluster.run(
       cluster.node(1, peers: [first]), cluster.node(2, peers: [second], join: [first])
     ) { nodes in
-      try await nodes[0].add(second)
-      let count = try await nodes[1].perform(Bytes("b"))
-      let members = try await nodes[1].status()?.configuration.configuration.members
+      try await nodes[0].add(2, at: second.address)
+      let count = try await nodes[1].perform("b")
+      let members = try await nodes[1].status()?.members
       #expect(count == 3)
       #expect(members?.map(\.address) == [first.address, second.address])
     }
@@ -34,7 +34,7 @@ import Testing
 
   @Test func listingMorePeersDoesNotFormAnotherCluster() async throws {
     let cluster = try await TCPNodes(3)
-    try await cluster.run(cluster.node(1, peers: [])) { _ = try await $0[0].perform(Bytes("a")) }
+    try await cluster.run(cluster.node(1, peers: [])) { _ = try await $0[0].perform("a") }
     try await cluster.run(cluster.node(1, peers: cluster.addresses)) { nodes in
       for id: NodeID in [2, 3] {
         let error = await #expect(throws: NodeError.self) {
@@ -42,7 +42,7 @@ import Testing
         }
         #expect(error?.message.contains("with the join option") == true)
       }
-      let count = try await nodes[0].perform(Bytes("b"))
+      let count = try await nodes[0].perform("b")
       #expect(count == 2)
     }
   }

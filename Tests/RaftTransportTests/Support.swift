@@ -58,12 +58,12 @@ class StubPeerDelegate: PeerDelegate, @unchecked Sendable {
   func listenFailed(_ reason: String) {}
 }
 
-extension ReplicatedLogOptions {
-  /// Returns options with a 30-minute leader timeout. The default is too short, because concurrent
+extension NodeConfiguration {
+  /// Returns a configuration with a 30-minute timeout. The default is too short, because concurrent
   /// CPU-bound tests can delay the task that runs a node for minutes.
   static func forTests(id: NodeID, path: String, peers: [PeerAddress], logger: Logger) -> Self {
-    var options = ReplicatedLogOptions(id: id, path: path, peers: peers, logger: logger)
-    options.leaderTimeout = .seconds(1800)
-    return options
+    var configuration = NodeConfiguration(id: id, directory: path, peers: peers)
+    (configuration.logger, configuration.requestTimeout) = (logger, .seconds(1800))
+    return configuration
   }
 }

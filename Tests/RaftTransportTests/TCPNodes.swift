@@ -9,7 +9,7 @@ import RaftTransport
 
 /// The directories and loopback addresses of a set of nodes, whose IDs start at 1.
 final class TCPNodes: @unchecked Sendable {
-  typealias Node = ReplicatedLog<Counter>
+  typealias Node = ReplicatedStateMachine<Counter>
 
   let addresses: [PeerAddress]
   private let directories: [TemporaryDirectory]
@@ -22,13 +22,12 @@ final class TCPNodes: @unchecked Sendable {
   func node(
     _ id: NodeID, peers: [PeerAddress], join: [PeerAddress] = [],
     on group: (any EventLoopGroup)? = nil
-  ) throws -> Node {
-    var options = ReplicatedLogOptions.forTests(
+  ) -> Node {
+    var configuration = NodeConfiguration.forTests(
       id: id, path: directories[Int(id) - 1].path, peers: peers, logger: silentLogger)
-    options.join = join
-    return try Node(options, machine: Counter()) {
-      try TCPHost(logger: silentLogger, eventLoopGroup: group)
-    }
+    configuration.join = join.map(\.address)
+    configuration.eventLoopGroup = group
+    return Node(configuration)
   }
 
   /// Runs the nodes for the duration of `body`.
