@@ -7,43 +7,49 @@ import Synchronization
 import Testing
 
 @Suite struct LeaderTimeoutTests {
-  typealias Log = ReplicatedLog<Recorder>
+  typealias Log = ReplicatedStateMachine<Recorder>
 
-  struct Recorder: StateMachine {
+  struct Recorder: StateMachine, Codable {
     var numbers: [Int] = []
 
-    mutating func apply(_ entry: CommittedEntry) { numbers.append(Int(entry.payload.text) ?? -1) }
-    func capture() -> StateCapture { { _ in } }
-    func restore(_ state: inout StateReader) {}
+    mutating func apply(_ number: Int, context: CommandContext) { numbers.append(number) }
   }
 
   enum Request: CaseIterable {
-    case append, perform, read, removeMember
+    case perform, performWithKey, read, removeMember
 
     /// Returns the error code, or nil on success.
     func send(to log: Log) async -> ReplicatedLogError.Code? {
-      do throws(ReplicatedLogError) {
+      do {
         switch self {
-        case .append: try await log.append([Bytes("a")])
-        case .perform: _ = try await log.perform(Bytes("a"))
-        case .read: try await log.readBarrier()
+        case .perform: try await log.perform(1)
+        case .performWithKey: try await log.perform(1, idempotencyKey: "a")
+        case .read: try await log.read { _ in }
         case .removeMember: try await log.remove(9)
         }
         return nil
       } catch {
-        return error.code
+        return (error as! ReplicatedLogError).code
       }
     }
   }
 
-  /// Simulated time keeps advancing while a task waits for a thread, so tests that must not time
-  /// out use a timeout that is never reached.
   private static let unlimited = Duration.seconds(Int64.max)
 
+  private func makeCluster(nodes: Int = 3, seed: UInt64 = 1, timeout: Duration = unlimited) throws
+    -> TestCluster<Log>
+  {
+    try TestCluster(nodes: nodes, seed: seed) {
+      var configuration = $0
+      configuration.requestTimeout = timeout
+      return Log(Recorder(), codec: .json, configuration: configuration)
+    }
+  }
+
   /// A cluster in which node 1 is partitioned from the others and knows no leader.
-  private func partitioned(timeout: Duration) throws -> TestCluster<Recorder> {
-    let cluster = try TestCluster(leaderTimeout: timeout) { _ in Recorder() }
-    try cluster.read(on: 1) { _ in }
+  private func partitioned(timeout: Duration) throws -> TestCluster<Log> {
+    let cluster = try makeCluster(timeout: timeout)
+    _ = try cluster.leader()
     cluster.isolate(1)
     cluster.advance(by: .seconds(5))
     return cluster
@@ -61,22 +67,22 @@ import Testing
   func waitEndsOnCancellationOrShutdown(_ request: Request, _ cancels: Bool) async throws {
     let cluster = try partitioned(timeout: Self.unlimited)
     let log = cluster[1]
-    let task = Task.immediate { await request.send(to: log) }
+    let task = cluster.start { await request.send(to: log) }
     cluster.advance(by: .milliseconds(5))
     if cancels { task.cancel() } else { log.stop() }
-    #expect(try await cluster.run { await task.value } == (cancels ? .cancelled : .stopped))
+    #expect(try await cluster.run { try await task.value } == (cancels ? .cancelled : .stopped))
   }
 
-  @Test(arguments: [Request.append, .perform, .read], [1, 3])
+  @Test(arguments: [Request.perform, .performWithKey, .read], [1, 3])
   func firstRequestWaitsForTheFirstElection(_ request: Request, _ nodes: Int) async throws {
-    let cluster = try TestCluster(nodes: nodes, leaderTimeout: Self.unlimited) { _ in Recorder() }
+    let cluster = try makeCluster(nodes: nodes)
     let log = cluster[1]
-    let task = Task.immediate { await request.send(to: log) }
-    #expect(try await cluster.run { await task.value } == nil)
+    let task = cluster.start { await request.send(to: log) }
+    #expect(try await cluster.run { try await task.value } == nil)
   }
 
   @Test func followerRedirectsAdministrativeRequestsWithoutWaiting() async throws {
-    let cluster = try TestCluster(leaderTimeout: Self.unlimited) { _ in Recorder() }
+    let cluster = try makeCluster()
     let leader = try cluster.leader()
     let follower = cluster[leader % 3 + 1]
     let error = await #expect(throws: ReplicatedLogError.self) {
@@ -97,26 +103,28 @@ import Testing
     #expect(try cluster.read { $0.numbers } == [])
   }
 
-  @Test func abandonedProposalHasAnUnknownOutcome() throws {
+  @Test func testClusterLimitsAnUnlimitedWait() throws {
     let cluster = try partitioned(timeout: Self.unlimited)
-    let error = #expect(throws: ReplicatedLogError.self) { try cluster.perform(Bytes("7"), on: 1) }
-    #expect(error?.code == .unknownOutcome)
+    let error = #expect(throws: SimulationError.self) { try cluster.perform(7, on: 1) }
+    #expect(error?.code == .timedOut)
   }
 
   @Test func membershipChangeWaitsForAFailingTransfer() async throws {
-    let cluster = try TestCluster(leaderTimeout: Self.unlimited) { _ in Recorder() }
+    let cluster = try makeCluster()
     let leader = try cluster.leader()
     let (log, target) = (cluster[leader], leader % 3 + 1)
     cluster.isolate(target)
-    let transfer = Task.immediate { try await log.transferLeadership(to: target) }
-    let removal = Task.immediate { try await log.remove(target) }
+    let transfer = cluster.start { try await log.transferLeadership(to: target) }
+    let removal = cluster.start { try await log.remove(target) }
     _ = try await cluster.run { try await removal.value }
-    await #expect(throws: ReplicatedLogError.self) { try await transfer.value }
+    await #expect(throws: ReplicatedLogError.self) {
+      try await cluster.run { try await transfer.value }
+    }
   }
 
   @Test(arguments: 1...10 as ClosedRange<UInt64>)
   func proposalsKeepTheirOrderAcrossElections(_ seed: UInt64) throws {
-    let cluster = try TestCluster(seed: seed) { _ in Recorder() }
+    let cluster = try makeCluster(seed: seed)
     let outcomes = Outcomes()
     for number in 0..<600 {
       if number % 100 == 99 {
@@ -142,7 +150,7 @@ import Testing
     var all: [Int: RequestOutcome] { byNumber.withLock { $0 } }
 
     func submit(_ number: Int, to log: Log) {
-      log.submit([Bytes("\(number)")]) { outcome in
+      log.preparedRuntime.submit([Bytes("\(number)")], options: ProposalOptions()) { outcome in
         let earlier = self.byNumber.withLock { $0.updateValue(outcome, forKey: number) }
         #expect(earlier == nil)
       }

@@ -10,8 +10,8 @@ import Testing
 
 /// Runs the production node code with a simulated clock, network and disks.
 @Suite struct TestClusterTests {
-  private func makeCluster(_ nodes: Int = 3, seed: UInt64 = 1) throws -> TestCluster<Sum> {
-    try TestCluster(nodes: nodes, seed: seed) { _ in Sum() }
+  private func makeCluster(_ nodes: Int = 3, seed: UInt64 = 1) throws -> SumCluster {
+    try TestCluster(nodes: nodes, seed: seed) { Sum.node($0) }
   }
 
   @Test(arguments: [1, 2, 3, 5])
@@ -19,7 +19,7 @@ import Testing
     let cluster = try makeCluster(nodes)
     for (i, node) in cluster.nodes.enumerated() {
       _ = try cluster.leader()
-      #expect(try cluster.perform(Bytes("2"), on: node) == 2 * (i + 1))
+      #expect(try cluster.perform(2, on: node) == 2 * (i + 1))
     }
     for node in cluster.nodes { #expect(try cluster.read(on: node) { $0.value } == 2 * nodes) }
   }
@@ -28,7 +28,7 @@ import Testing
   func acknowledgedWritesSurviveLeaderCrashes(_ seed: UInt64) throws {
     let cluster = try makeCluster(seed: seed)
     for i in 1...10 {
-      #expect(try cluster.perform(Bytes("1")) == i)
+      #expect(try cluster.perform(1) == i)
       let leader = try cluster.leader()
       if i % 2 == 0 { cluster.kill(leader) } else { cluster.cutPower(of: leader) }
       #expect(try cluster.read { $0.value } == i)
@@ -40,67 +40,19 @@ import Testing
   /// heals.
   @Test func writeToIsolatedLeaderIsNotCommitted() throws {
     let cluster = try makeCluster()
-    _ = try cluster.perform(Bytes("1"))
+    _ = try cluster.perform(1)
     let leader = try cluster.leader()
     cluster.isolate(leader)
     let error = #expect(throws: ReplicatedLogError.self) {
-      try cluster.perform(Bytes("10"), on: leader)
+      try cluster.perform(10, on: leader)
     }
     #expect(error?.code == .unknownOutcome)
     let next = try cluster.leader()
     #expect(next != leader)
-    #expect(try cluster.perform(Bytes("1"), on: next) == 2)
+    #expect(try cluster.perform(1, on: next) == 2)
     cluster.heal()
     cluster.advance(by: .seconds(5))
     #expect(try cluster.read(on: leader) { $0.value } == 2)
-  }
-
-  @Test(arguments: 1...10 as ClosedRange<UInt64>)
-  func sessionAppliesRequestsOnceAcrossLeaderCrashes(_ seed: UInt64) async throws {
-    let cluster = try TestCluster(nodes: 3, seed: seed) { _ in SessionMachine(Sum()) }
-    let leader = try cluster.leader()
-    let client = try #require(cluster.nodes.first { $0 != leader })
-    let log = cluster[client]
-    let totals = Mutex<[Int]>([])
-    let requests = Task {
-      var session = try await log.openSession()
-      for _ in 1...20 {
-        let total = try await session.perform(Bytes("1"))
-        totals.withLock { $0.append(total) }
-      }
-      return try await session.repeat()
-    }
-    var killed = 0
-    while totals.withLock({ $0.count }) < 20 {
-      cluster.advance(by: .milliseconds(Int(seed)))
-      await Task.yield()
-      // Kill the leader while a request may be in flight.
-      let leader = try cluster.leader()
-      guard leader != client, totals.withLock({ $0.count }) > killed * 4 else { continue }
-      cluster.kill(leader)
-      killed += 1
-      cluster.advance(by: .seconds(1))
-      try cluster.restart(leader)
-    }
-    let last = try await cluster.run { try await requests.value }
-    #expect(totals.withLock { $0 } == Array(1...20) && last == 20 && killed > 0)
-    #expect(try cluster.read { $0.base.value } == 20)
-  }
-
-  /// The code `stopped` would tell the caller that the command had no effect.
-  @Test func failedRepeatOfAppliedCommandHasUnknownOutcome() async throws {
-    let cluster = try TestCluster(nodes: 1) { _ in SessionMachine(Sum()) }
-    let log = cluster[try cluster.leader()]
-    let error = await #expect(throws: ReplicatedLogError.self) {
-      try await cluster.run {
-        var session = try await log.openSession()
-        _ = try await session.perform(Bytes("1"))
-        log.stop()
-        try await log.run()
-        return try await session.repeat()
-      }
-    }
-    #expect(error?.code == .unknownOutcome)
   }
 
   /// An isolated leader steps down. With some of the delays, it does so during the transfer.
@@ -111,24 +63,24 @@ import Testing
     let log = cluster[leader]
     cluster.isolate(leader)
     cluster.advance(by: .milliseconds(delayMilliseconds))
-    let transfer = Task.immediate { try await log.transferLeadership(to: leader % 3 + 1) }
+    let transfer = cluster.start { try await log.transferLeadership(to: leader % 3 + 1) }
     await #expect(throws: ReplicatedLogError.self) {
       try await cluster.run { try await transfer.value }
     }
   }
 
-  private func suffrages(_ cluster: TestCluster<Sum>) async throws -> [NodeID: Suffrage] {
+  private func suffrages(_ cluster: SumCluster) async throws -> [NodeID: Suffrage] {
     let leader = cluster[try cluster.leader()]
     let status = try await cluster.run { try await leader.status() }
-    let members = status?.configuration.configuration.members ?? []
+    let members = status?.members ?? []
     return Dictionary(uniqueKeysWithValues: members.map { ($0.id, $0.suffrage) })
   }
 
   private func add(
-    _ new: NodeID, to cluster: TestCluster<Sum>, replacing old: NodeID? = nil
+    _ new: NodeID, to cluster: SumCluster, replacing old: NodeID? = nil
   ) async throws {
     let (leader, address) = (cluster[try cluster.leader()], cluster.address(of: new))
-    try await cluster.run { _ = try await leader.add(address, replacing: old) }
+    try await cluster.run { _ = try await leader.add(new, at: address, replacing: old) }
     for _ in 0..<1000 {
       if try await suffrages(cluster)[new] == .voter { return }
       cluster.advance(by: .milliseconds(10))
@@ -139,14 +91,14 @@ import Testing
   func allInitialMembersCanBeReplaced(_ seed: UInt64) async throws {
     let cluster = try makeCluster(seed: seed)
     for old in 1...3 as ClosedRange<NodeID> {
-      #expect(try cluster.perform(Bytes("1")) == Int(old))
+      #expect(try cluster.perform(1) == Int(old))
       try cluster.join(old + 3)
       try await add(old + 3, to: cluster, replacing: old)
       let members = try await suffrages(cluster)
       #expect(members.count == 3 && members[old] == nil && members[old + 3] == .voter)
       cluster.kill(old)
     }
-    #expect(try cluster.perform(Bytes("1")) == 4)
+    #expect(try cluster.perform(1) == 4)
     for node in 4...6 as ClosedRange<NodeID> {
       #expect(try cluster.read(on: node) { $0.value } == 4)
     }
@@ -156,7 +108,7 @@ import Testing
   @Test(arguments: 0..<30)
   func joiningNodeSurvivesPowerLoss(_ tick: Int) async throws {
     let cluster = try makeCluster(seed: UInt64(tick))
-    #expect(try cluster.perform(Bytes("1")) == 1)
+    #expect(try cluster.perform(1) == 1)
     try cluster.join(4)
     cluster.advance(by: .microseconds(100 * tick))
     cluster.cutPower(of: 4)
@@ -169,10 +121,10 @@ import Testing
   /// to wait for the output until the node had caught up.
   @Test func joiningNodeRejectsProposals() async throws {
     let cluster = try makeCluster()
-    #expect(try cluster.perform(Bytes("1")) == 1)
+    #expect(try cluster.perform(1) == 1)
     try cluster.join(4)
     let (leader, address) = (cluster[try cluster.leader()], cluster.address(of: 4))
-    try await cluster.run { _ = try await leader.add(address) }
+    try await cluster.run { _ = try await leader.add(4, at: address) }
     // Wait until node 4 knows the leader and sees itself as joining.
     var isJoining = false
     for _ in 0..<10_000 where !isJoining {
@@ -184,11 +136,11 @@ import Testing
     }
     #expect(isJoining)
     cluster.isolate(4)
-    let error = #expect(throws: ReplicatedLogError.self) { try cluster.perform(Bytes("1"), on: 4) }
+    let error = #expect(throws: ReplicatedLogError.self) { try cluster.perform(1, on: 4) }
     #expect(error?.code == .notLeader)
     cluster.heal()
     try await add(4, to: cluster)
-    #expect(try cluster.perform(Bytes("1"), on: 4) == 2)
+    #expect(try cluster.perform(1, on: 4) == 2)
   }
 
   @Test func unreachableNodeIsNotAdded() async throws {
@@ -196,7 +148,7 @@ import Testing
     let leader = cluster[try cluster.leader()]
     let address = cluster.address(of: 4)
     let error = await #expect(throws: ReplicatedLogError.self) {
-      try await cluster.run { _ = try await leader.add(address) }
+      try await cluster.run { _ = try await leader.add(4, at: address) }
     }
     #expect(error?.message.contains("start it there") == true)
     #expect(try await suffrages(cluster).count == 3)
@@ -206,7 +158,7 @@ import Testing
     func times(_ seed: UInt64) throws -> [Duration] {
       let cluster = try makeCluster(seed: seed)
       return try (0..<5).map { _ in
-        _ = try cluster.perform(Bytes("1"))
+        _ = try cluster.perform(1)
         cluster.kill(try cluster.leader())
         let now = cluster.now
         for node in cluster.nodes where !cluster.isUp(node) { try cluster.restart(node) }
@@ -221,36 +173,17 @@ import Testing
   /// flight must not join it, because the caller may already have observed a later write.
   @Test func followerReadSeesAllCompletedWrites() throws {
     let cluster = try makeCluster()
-    _ = try cluster.perform(Bytes("1"))
+    _ = try cluster.perform(1)
     let leader = try cluster.leader()
     let follower = try #require(cluster.nodes.first { $0 != leader })
     for i in 0..<100 {
       let isDone = Mutex(false)
-      cluster[leader].perform(Bytes("1")) { _ in isDone.withLock { $0 = true } }
+      cluster[leader].perform(payload: Bytes("1")) { _ in isDone.withLock { $0 = true } }
       cluster.advance(by: .microseconds(i * 20))
-      cluster[follower].read { _ in }
+      cluster[follower].attemptRead { _ in }
       while !isDone.withLock({ $0 }) { cluster.advance(by: .microseconds(10)) }
       #expect(try cluster.read(on: follower) { $0.value } == i + 2)
     }
-  }
-
-  /// A state machine with its own storage must persist the index that a restored snapshot covers.
-  @Test func persistentStateMachineReceivesSnapshotIndex() async throws {
-    let store = StateStore()
-    let cluster = try TestCluster(nodes: 1) { _ in PersistentSum(store) }
-    for i in 1...5 { #expect(try cluster.perform(Bytes("1")) == i) }
-    let node = cluster[1]
-    let index = try await cluster.run { try await node.takeSnapshot() }
-    cluster.kill(1)
-    // Wipe the state machine's storage but keep the log.
-    store.states.withLock { $0 = [] }
-    try cluster.restart(1)
-    #expect(try cluster.read { $0.value } == 5)
-    #expect(store.states.withLock { $0.first } == .init(value: 5, index: index))
-    // Another restart must not apply any entry twice.
-    cluster.kill(1)
-    try cluster.restart(1)
-    #expect(try cluster.perform(Bytes("1")) == 6)
   }
 
   /// A restarted node replays its whole log before it takes an automatic snapshot. A snapshot taken
@@ -261,11 +194,17 @@ import Testing
     var policy = SnapshotPolicy()
     policy.logBytes = 3 << 19
     options.snapshots = policy
-    let cluster = try TestCluster(nodes: 1, options: options) { _ in Sum() }
-    // The payload is incompressible and not a number, so it adds 0 to the sum.
+    // Every command is encoded as the same incompressible payload.
     var random = SplitMix64(seed: 1)
     let noise = Bytes((0..<32 << 10).map { _ in UInt8(0x30 + random.next() % 64) })
-    for _ in 1...73 { #expect(try cluster.perform(noise) == 0) }
+    let cluster = try TestCluster(nodes: 1) { [options] in
+      var configuration = $0
+      configuration.options = options
+      let codec = LogCodec<Int>(encode: { _ in noise }, decode: { _ in 0 })
+      return ReplicatedStateMachine(
+        Sum(), codec: CommandCodec(command: codec, output: nil), configuration: configuration)
+    }
+    for _ in 1...73 { #expect(try cluster.perform(0) == 0) }
     let node = cluster[1]
     let before = try #require(try await cluster.run { try await node.status() })
     #expect(30...50 ~= before.snapshot?.index ?? 0)
@@ -283,7 +222,7 @@ import Testing
   @Test(arguments: 0..<8)
   func nodeCanBeKilledDuringHandshake(_ tick: Int) throws {
     let cluster = try makeCluster()
-    #expect(try cluster.perform(Bytes("1")) == 1)
+    #expect(try cluster.perform(1) == 1)
     cluster.kill(1)
     try cluster.restart(1)
     cluster.advance(by: .microseconds(50 * tick))
@@ -295,18 +234,19 @@ import Testing
   @Test func requestToKilledNodeFailsAsStopped() async throws {
     let cluster = try makeCluster()
     let node = cluster[try cluster.leader()]
-    #expect(try cluster.perform(Bytes("1")) == 1)
+    #expect(try cluster.perform(1) == 1)
     cluster.kill(try cluster.leader())
     let error = await #expect(throws: ReplicatedLogError.self) {
-      try await cluster.run { try await node.perform(Bytes("1")) }
+      try await cluster.run { try await node.perform(1) }
     }
     #expect(error?.code == .stopped)
-    #expect(try cluster.perform(Bytes("1")) == 2)
+    #expect(try cluster.perform(1) == 2)
   }
 
   @Test func cancellingOneWaiterDoesNotAffectOthers() async throws {
-    let cluster = try makeCluster()
-    let append = cluster[try cluster.leader()].enqueue([Bytes("1")])
+    let cluster = try TestCluster { ReplicatedLog(codec: .json(Int.self), configuration: $0) }
+    let log = cluster[try cluster.leader()]
+    let append = try await log.enqueue([1])
     let cancelled = Task { try await append.committed() }
     let remaining = Task { try await append.committed() }
     for _ in 0..<10 { await Task.yield() }
@@ -319,63 +259,49 @@ import Testing
   }
 
   /// Each `tick` kills the node at a different stage of the requests. A lost completion makes the
-  /// test hang.
+  /// test time out.
   @Test(arguments: 0..<40)
   func pendingRequestsCompleteWhenNodeIsKilled(_ tick: Int) async throws {
     let cluster = try makeCluster(seed: UInt64(tick))
     let leader = try cluster.leader()
     let node = cluster[leader]
-    let write = Task { try await node.perform(Bytes("1")) }
-    let read = Task { try await node.read { $0.value } }
+    let write = cluster.start { try await node.perform(1) }
+    let read = cluster.start { try await node.read { $0.value } }
     if tick % 4 == 0 { node.stop() }
-    for _ in 0..<tick {
-      await Task.yield()
-      cluster.advance(by: .microseconds(50))
-    }
+    cluster.advance(by: .microseconds(50 * tick))
     cluster.kill(leader)
-    _ = await (write.result, read.result)
+    try await cluster.run { _ = await (write.result, read.result) }
   }
 
   /// The error must name the state machine failure rather than only a timeout.
   @Test func stateMachineErrorIsReported() throws {
-    let cluster = try TestCluster(nodes: 1) { _ in FailingStateMachine() }
-    #expect(throws: ReplicatedLogError.self) { try cluster.perform(Bytes("1")) }
+    let cluster = try TestCluster(nodes: 1) {
+      ReplicatedStateMachine(FailingStateMachine(), codec: .json, configuration: $0)
+    }
+    #expect(throws: ReplicatedLogError.self) { try cluster.perform(1) }
+    let error = #expect(throws: SimulationError.self) { try cluster.leader() }
+    #expect(error?.code == .nodeFailed && error?.message.contains("entry 2: no") == true)
     #expect(!cluster.isUp(1))
-    let error = #expect(throws: ReplicatedLogError.self) { try cluster.leader() }
-    #expect(error?.message.contains("node 1 failed: the state machine failed: no") == true)
     // The entry is still in the log, so it fails again after a restart.
     try cluster.restart(1)
-    #expect(throws: ReplicatedLogError.self) { try cluster.leader() }
+    #expect(throws: SimulationError.self) { try cluster.leader() }
   }
 
-  /// Code under test may call `run()` even though the test cluster has already started the node.
-  @Test func runIsAllowedOnNodeStartedByCluster() async throws {
-    let cluster = try makeCluster(1)
-    let node = cluster[try cluster.leader()]
-    let value = try await cluster.run {
-      async let nodeTask: Void = node.run()
-      let value = try await node.perform(Bytes("3"))
-      node.stop()
-      try await nodeTask
-      return value
-    }
-    #expect(value == 3 && !cluster.isUp(1))
-    try cluster.restart(1)
-    #expect(try cluster.perform(Bytes("1")) == 4)
-  }
-
-  @Test func pipelinedAppendsCommitInOrder() async throws {
+  @Test func runTimesOutInSimulatedTime() async throws {
     let cluster = try makeCluster()
-    let node = cluster[try cluster.leader()]
-    let (positions, value) = try await cluster.run {
-      let pending = (0..<50).map { _ in node.enqueue([Bytes("1"), Bytes("1")]) }
-      var positions: [LogPosition] = []
-      for append in pending { positions.append(try await append.committed()) }
-      try await node.readBarrier()
-      return (positions, try await node.readLocally { $0.value })
+    let error = await #expect(throws: SimulationError.self) {
+      try await cluster.run(timeout: .seconds(1)) { try await cluster.sleep(for: .seconds(2)) }
     }
-    #expect(zip(positions, positions.dropFirst()).allSatisfy { $0.index + 2 <= $1.index })
-    #expect(value == 100)
+    #expect(error?.code == .timedOut)
+  }
+
+  @Test func runWaitsForWorkOnOtherThreads() async throws {
+    let cluster = try makeCluster(1)
+    let value = try await cluster.run(timeout: .seconds(1)) {
+      try await Task.sleep(for: .milliseconds(20))
+      return try await cluster[1].perform(3)
+    }
+    #expect(value == 3)
   }
 
   @Test func runAdvancesSimulatedTimeForAsyncCode() async throws {
@@ -384,75 +310,15 @@ import Testing
     let node = cluster[leader]
     let values = try await cluster.run {
       var values: [Int] = []
-      for _ in 0..<5 { values.append(try await node.perform(Bytes("1"))) }
+      for _ in 0..<5 { values.append(try await node.perform(1)) }
       return values
     }
     #expect(values == [1, 2, 3, 4, 5])
   }
 }
 
-private struct Sum: StateMachine {
-  private(set) var value = 0
-
-  mutating func apply(_ entry: CommittedEntry) -> Int {
-    value += Int(entry.payload.text) ?? 0
-    return value
-  }
-
-  func capture() -> StateCapture {
-    let value = value
-    return { state in try state.write(Bytes("\(value)")) }
-  }
-
-  mutating func restore(_ state: inout StateReader) throws {
-    value = Int(try state.readAll().text) ?? 0
-  }
-}
-
-private struct FailingStateMachine: StateMachine {
+private struct FailingStateMachine: StateMachine, Codable {
   private struct ApplyError: Error, CustomStringConvertible { var description: String { "no" } }
 
-  func apply(_ entry: CommittedEntry) throws { throw ApplyError() }
-  func capture() -> StateCapture { { _ in } }
-  func restore(_ state: inout StateReader) {}
-}
-
-/// Stands in for a state machine's own durable storage. States are listed oldest first.
-private final class StateStore: Sendable {
-  struct State: Equatable {
-    var value: Int
-    var index: LogIndex
-  }
-
-  let states = Mutex<[State]>([])
-}
-
-private struct PersistentSum: StateMachine {
-  private let store: StateStore
-  private(set) var value: Int
-  let appliedIndex: LogIndex
-
-  init(_ store: StateStore) {
-    self.store = store
-    let last = store.states.withLock { $0.last }
-    (value, appliedIndex) = (last?.value ?? 0, last?.index ?? 0)
-  }
-
-  mutating func apply(_ entry: CommittedEntry) -> Int {
-    value += 1
-    return value
-  }
-
-  func didApplyBatch(at index: LogIndex) {
-    store.states.withLock { $0.append(.init(value: value, index: index)) }
-  }
-
-  func capture() -> StateCapture {
-    let value = value
-    return { state in try state.write(Bytes("\(value)")) }
-  }
-
-  mutating func restore(_ state: inout StateReader) throws {
-    value = Int(try state.readAll().text) ?? 0
-  }
+  func apply(_ command: Int, context: CommandContext) throws { throw ApplyError() }
 }
