@@ -1,0 +1,103 @@
+import RaftLogTesting
+import Testing
+
+/// Tests leadership transfers, leadership updates and leader services in a simulated cluster.
+@Suite struct LeadershipTests {
+  /// Clients on all nodes write and read continuously. A graceful stop also transfers leadership.
+  @Test(arguments: [3, 5], [false, true])
+  func plannedTransfersCauseNoErrors(_ nodes: Int, stopsLeader: Bool) async throws {
+    let cluster = try TestCluster(nodes: nodes, seed: UInt64(nodes)) { Sum.node($0) }
+    let (outputs, stopped, done) = (Recorded<Int>(), Recorded<ClusterNode>(), Recorded<Void>())
+    try await cluster.run {
+      try await withThrowingDiscardingTaskGroup { group in
+        for id in cluster.nodes + cluster.nodes {
+          group.addTask {
+            var random = SimulationRandom(seed: id)
+            while done.all.isEmpty {
+              let node = cluster[id]
+              do {
+                outputs.append(try await node.perform(1))
+                try await node.read { _ in }
+              } catch let error as ReplicatedLogError where error.code == .stopped {
+                #expect(stopped.all.contains { $0 === node })
+                try await cluster.sleep(for: .milliseconds(20))
+              }
+              try await cluster.sleep(for: .microseconds(Int.random(in: 0...999, using: &random)))
+            }
+          }
+        }
+        group.addTask {
+          defer { done.append(()) }
+          var leader = await cluster[1].leadership.first { $0.leader != nil }!.leader!
+          for _ in 1...(stopsLeader ? 3 : 10) {
+            try await cluster.sleep(for: .milliseconds(20))
+            if stopsLeader {
+              stopped.append(cluster[leader])
+              cluster[leader].stop()
+              while cluster.isUp(leader) { try await cluster.sleep(for: .milliseconds(1)) }
+              try cluster.restart(leader)
+              try await cluster[leader].read { _ in }
+            } else {
+              try await cluster[leader].transferLeadership(to: leader % NodeID(nodes) + 1)
+            }
+            leader = try await #require(cluster[leader].status()?.leader)
+          }
+        }
+      }
+    }
+    #expect(outputs.all.count > 100 && outputs.all.sorted() == Array(1...outputs.all.count))
+    #expect(try cluster.read { $0.value } == outputs.all.count)
+  }
+
+  @Test func leaderServiceFollowsLeadershipAndIsFenced() async throws {
+    let cluster = try TestCluster { Sum.node($0) }
+    let (events, leaders) = (Recorded<String>(), Recorded<ReplicatedStateMachine<Sum>.Leader>())
+    try await cluster.run {
+      let services = cluster.nodes.map { id in
+        let service = cluster[id].leaderService { leader in
+          leaders.append(leader)
+          events.append("start \(id) at \(try await leader.perform(1))")
+          defer { events.append("end \(id)") }
+          try await cluster.sleep(for: .seconds(1000))
+        }
+        return cluster.start { try await service.run() }
+      }
+      let first = try cluster.leader()
+      let second = first % 3 + 1
+      try await cluster.sleep(for: .seconds(1))
+      try await cluster[first].transferLeadership(to: second)
+      try await cluster.sleep(for: .seconds(1))
+      #expect(events.all == ["start \(first) at 1", "end \(first)", "start \(second) at 2"])
+      let deposed = leaders.all[0]
+      #expect(deposed.term < leaders.all[1].term)
+      #expect(await requestError { try await deposed.perform(1) }?.code == .fenced)
+      #expect(await requestError { try await deposed.read { $0.value } }?.code == .fenced)
+      for id in cluster.nodes { cluster.kill(id) }
+      for service in services { try await service.value }
+      #expect(events.all.last == "end \(second)")
+    }
+  }
+
+  @Test func leaderServiceThrowsTheErrorOfItsClosure() async throws {
+    struct Failure: Error {}
+    let cluster = try TestCluster(nodes: 1) { Sum.node($0) }
+    await #expect(throws: Failure.self) {
+      try await cluster.run { try await cluster[1].leaderService { _ in throw Failure() }.run() }
+    }
+  }
+
+  @Test func leadershipUpdatesReportEachTermAndEndWithTheNode() async throws {
+    let cluster = try TestCluster { Sum.node($0) }
+    try await cluster.run {
+      let (first, second) = (try cluster.leader(), try cluster.follower())
+      let node = cluster[second]
+      let updates = cluster.start { await node.leadership.reduce(into: []) { $0.append($1) } }
+      try await cluster[first].transferLeadership(to: second)
+      try await cluster.sleep(for: .seconds(1))
+      cluster.kill(second)
+      let states = try await updates.value
+      #expect(states.first?.leader == first && states.last?.leader == nil)
+      #expect(states.filter(\.isLeader).map(\.term) == [states[0].term + 1])
+    }
+  }
+}

@@ -1,0 +1,136 @@
+import InMemoryTracing
+import LogIO
+import RaftClusterTools
+import RaftLog
+import ServiceLifecycle
+import TestSupport
+import Testing
+import Tracing
+
+/// Tests the lifecycle of a node with real threads, files and sockets.
+@Suite struct LifecycleTests {
+  private let directory = TemporaryDirectory()
+  private var configuration: NodeConfiguration { .forTests(directory.path) }
+
+  @Test func nodeThatNeverRanHoldsNoResources() async throws {
+    weak var dropped: ClusterNode?
+    do {
+      let node = Sum.node(configuration)
+      dropped = node
+      #expect(try POSIXDirectory(path: directory.path).list().isEmpty)
+    }
+    #expect(dropped == nil)
+    let stopped = Sum.node(configuration)
+    stopped.stop()
+    try await stopped.run()
+    #expect(try POSIXDirectory(path: directory.path).list().isEmpty)
+  }
+
+  @Test func scopeReleasesTheDirectoryAndRethrows() async throws {
+    struct Failure: Error {}
+    for sum in 1...2 {
+      let node = Sum.node(configuration)
+      do {
+        try await node.withRunning {
+          #expect(try await node.perform(1) == sum)
+          let error = await #expect(throws: LogError.self) {
+            try await Sum.node(configuration).run()
+          }
+          #expect(error?.code == .locked)
+          throw Failure()
+        }
+        Issue.record("the error was not rethrown")
+      } catch is Failure {}
+      let error = await #expect(throws: NodeError.self) { try await node.run() }
+      #expect(error?.code == .alreadyRun)
+    }
+  }
+
+  @Test func requestToANodeThatIsNeverRunNamesTheCause() async {
+    var configuration = configuration
+    configuration.requestTimeout = .milliseconds(10)
+    #expect(
+      await requestError { try await Sum.node(configuration).perform(1) }?.code == .notRunning)
+  }
+
+  @Test func occupiedPortIsReportedByTheScopeAndByRequests() async throws {
+    let members: [NodeID: String] = [1: "127.0.0.1:\(try await LocalCluster.reservePorts(1)[0])"]
+    let other = TemporaryDirectory()
+    defer { withExtendedLifetime(other) {} }
+    let first = Sum.node(.forTests(other.path, members: members))
+    try await first.withRunning {
+      try await first.perform(1)
+      let second = Sum.node(.forTests(directory.path, members: members))
+      let error = await #expect(throws: NodeError.self) {
+        try await second.withRunning { try await Task.sleep(for: .seconds(1800)) }
+      }
+      #expect(error?.code == .listenFailed)
+      #expect(await requestError { try await second.perform(1) }?.nodeError == error)
+    }
+  }
+
+  @Test(
+    arguments: [
+      ([1: "127.0.0.1:70000"], "from 1 to 65535"), ([1: "127.0.0.1"], "HOST:PORT"),
+      ([2: "127.0.0.1:7001"], "do not include this node"),
+      ([0: "a:1", 1: "b:1"], "use IDs from 1"),
+    ] as [([NodeID: String], String)])
+  func invalidMembersAreRejected(_ members: [NodeID: String], _ message: String) async {
+    let node = Sum.node(.forTests(directory.path, members: members))
+    let error = await #expect(throws: NodeError.self) { try await node.run() }
+    #expect(error?.code == .invalidOptions && error?.message.contains(message) == true)
+  }
+
+  @Test func invalidElectionTimeoutIsRejected() async {
+    var configuration = configuration
+    configuration.options.raft.electionTimeout = .milliseconds(50)
+    let error = await #expect(throws: NodeError.self) { try await Sum.node(configuration).run() }
+    #expect(error?.code == .invalidOptions)
+  }
+
+  /// The group shuts its services down in reverse order, so the node is still running when the
+  /// consumer must end.
+  @Test func gracefulShutdownEndsFollowingReadsAndLeaderServices() async throws {
+    struct Consumer: Service {
+      let body: @Sendable () async throws -> Void
+      func run() async throws { try await body() }
+    }
+    let log = ReplicatedLog(configuration: configuration)
+    let (received, continuation) = AsyncStream.makeStream(of: String.self)
+    let consumer = Consumer {
+      for try await entry in log.follow() { continuation.yield(entry.payload.text) }
+    }
+    let observer = Consumer { for await _ in log.leadership {} }
+    let producer = log.leaderService { term in
+      try await log.append("hello".utf8, fence: term)
+      try await Task.sleep(for: .seconds(1800))
+    }
+    let group = ServiceGroup(
+      services: [log, consumer, observer, producer], logger: configuration.logger)
+    async let running: Void = group.run()
+    #expect(await received.first { _ in true } == "hello")
+    await group.triggerGracefulShutdown()
+    try await running
+  }
+
+  @Test func requestsHaveSpans() async throws {
+    let tracer = InMemoryTracer()
+    var configuration = configuration
+    configuration.tracer = tracer
+    let node = Sum.node(configuration)
+    try await node.withRunning {
+      try await tracer.withSpan("handler") { _ in
+        try await node.perform(1)
+        try await node.read { _ in }
+        _ = await requestError { try await node.perform(1, fence: 99) }
+      }
+    }
+    let spans = tracer.finishedSpans
+    #expect(
+      spans.map(\.operationName) == [
+        "raftlog.perform", "raftlog.read", "raftlog.perform", "handler",
+      ])
+    #expect(spans.map(\.errors.count) == [0, 0, 1, 0])
+    #expect(spans.dropLast().allSatisfy { $0.parentSpanID == spans.last?.spanID })
+  }
+}

@@ -1,0 +1,142 @@
+import LogStorage
+import RaftLogTesting
+import RaftNode
+import SimulatedIO
+import Synchronization
+import Testing
+
+/// Tests `PersistentStateMachine` with a database in memory that outlives its node.
+@Suite struct PersistentStateMachineTests {
+  final class Database: PersistentStateMachine {
+    enum Bug { case omitsCheckpoint, omitsOutput, waitsForItsNode }
+
+    struct Contents: Codable {
+      var sum = 0
+      var rows: [Int: [UInt8]] = [:]
+    }
+
+    let committed = Mutex(Contents())
+    let node = Mutex<ClusterNode?>(nil)
+    private let bug: Bug?
+
+    init(bug: Bug? = nil) { self.bug = bug }
+
+    var sum: Int { committed.withLock { $0.sum } }
+
+    func lastCheckpoint() -> Checkpoint? {
+      Checkpoint(rows: committed.withLock { $0.rows.map { Checkpoint.Row(id: $0, value: $1) } })
+    }
+
+    func apply(_ batch: CommandBatch<Int, Int>) async throws -> [Int] {
+      if bug == .waitsForItsNode { try await node.withLock { $0 }?.takeSnapshot() }
+      var next = committed.withLock { $0 }
+      let outputs = batch.map {
+        next.sum += $0.command
+        return next.sum
+      }
+      for row in try batch.checkpoint(outputs).rows where bug != .omitsCheckpoint {
+        next.rows[row.id] = row.value.array
+      }
+      await Task.yield()
+      committed.withLock { [next] in $0 = next }
+      return bug == .omitsOutput ? [] : outputs
+    }
+
+    func snapshot() throws -> StateCapture {
+      let json = try LogCodec.json(Contents.self).encode(committed.withLock { $0 })
+      return { try $0.write(json) }
+    }
+
+    func restore(from reader: inout StateReader) throws {
+      let contents = try LogCodec.json(Contents.self).decode(reader.readAll())
+      committed.withLock { $0 = contents }
+    }
+  }
+
+  private typealias Cluster = TestCluster<ReplicatedStateMachine<Database>>
+
+  private func makeCluster(_ databases: Database..., seed: UInt64 = 1) throws -> Cluster {
+    try TestCluster(nodes: databases.count, seed: seed) {
+      let database = databases[Int($0.id) - 1]
+      let node = ReplicatedStateMachine(database, codec: .json, configuration: $0)
+      database.node.withLock { $0 = node }
+      return node
+    }
+  }
+
+  private func failure(of cluster: Cluster) throws -> NodeError? {
+    try #require(throws: SimulationError.self) { try cluster.leader() }.underlyingError
+      as? NodeError
+  }
+
+  @Test func outputIsReturnedOnlyAfterTheTransactionCommits() async throws {
+    let database = Database()
+    let cluster = try makeCluster(database)
+    try await cluster.run {
+      for sum in 1...200 {
+        let output = try await cluster[1].perform(1)
+        #expect(output == sum && database.sum == sum)
+      }
+    }
+  }
+
+  @Test func commandsAndKeysTakeEffectOnceAcrossRestarts() async throws {
+    let database = Database()
+    let cluster = try makeCluster(database)
+    for round in 1...4 {
+      #expect(try cluster.perform(1, idempotencyKey: "\(round)") == round)
+      if round == 2 { try await cluster.run { try await cluster[1].takeSnapshot() } }
+      cluster.cutPower(of: 1)
+      // The last start rebuilds an empty database from the snapshot and the log.
+      if round == 4 { database.committed.withLock { $0 = Database.Contents() } }
+      try cluster.restart(1)
+      for key in 1...round { #expect(try cluster.perform(1, idempotencyKey: "\(key)") == key) }
+      #expect(database.sum == round)
+    }
+  }
+
+  @Test func duplicatesInOneBatchShareTheOutput() async throws {
+    let cluster = try makeCluster(Database())
+    try await cluster.run {
+      async let first = cluster[1].perform(7, idempotencyKey: "a")
+      async let second = cluster[1].perform(7, idempotencyKey: "a")
+      let outputs = try await [first, second]
+      #expect(outputs == [7, 7])
+      #expect(try await cluster[1].read { $0.sum } == 7)
+    }
+  }
+
+  @Test func databaseOfAnotherClusterIsRejectedUnchanged() throws {
+    let database = Database()
+    try makeCluster(database).perform(5)
+    #expect(try failure(of: makeCluster(database, seed: 2))?.code == .foreignDatabase)
+    #expect(database.sum == 5)
+  }
+
+  @Test func quorumRecoveryRebindsTheDatabase() throws {
+    let database = Database()
+    let cluster = try makeCluster(database, Database(), Database())
+    try cluster.perform(5, idempotencyKey: "a", on: 1)
+    for id in cluster.nodes { cluster.kill(id) }
+    let recovered = SimulatedDisk()
+    _ = try QuorumRecovery(from: cluster[diskOf: 1]).createCluster(
+      1, at: cluster.address(of: 1), in: recovered, options: .small, seed: 9,
+      reporter: StorageReporter(cluster[1].configuration.logger))
+    cluster[diskOf: 1] = recovered
+    for sum in 6...7 {
+      try cluster.restart(1)
+      #expect(try cluster.perform(5, idempotencyKey: "a") == 5)
+      #expect(try cluster.perform(1) == sum)
+    }
+  }
+
+  @Test(arguments: [
+    (Database.Bug.omitsCheckpoint, "did not save its checkpoint"),
+    (.omitsOutput, "0 outputs for 1 commands"), (.waitsForItsNode, "cannot wait for its own node"),
+  ])
+  func misuseHaltsTheNodeWithItsCause(_ bug: Database.Bug, _ message: String) throws {
+    let cluster = try makeCluster(Database(bug: bug))
+    #expect(throws: (any Error).self) { try cluster.perform(1) }
+    #expect(try failure(of: cluster)?.message.contains(message) == true)
+  }
+}

@@ -1,0 +1,211 @@
+import RaftLogTesting
+import Testing
+
+/// Tests `ReplicatedLog` in a simulated cluster.
+@Suite struct PlainLogTests {
+  private let cluster: TestCluster<ReplicatedLog<Int>>
+
+  init() throws {
+    cluster = try TestCluster { ReplicatedLog(codec: .json(Int.self), configuration: $0) }
+  }
+
+  /// Appends one entry at a time. Each occupies a page, so about 14 fill a segment.
+  @discardableResult
+  private func append(_ values: ClosedRange<Int>) async throws -> [LogIndex] {
+    let log = cluster[try cluster.leader()]
+    var indices: [LogIndex] = []
+    for value in values { indices.append(try await log.append(value)) }
+    return indices
+  }
+
+  /// Takes two snapshots on each running node, which deletes all segments that are not retained.
+  private func compact() async throws {
+    for _ in 1...2 {
+      try await cluster[cluster.leader()].trim(before: 0)
+      for id in cluster.nodes where cluster.isUp(id) {
+        _ = try await cluster[id].bounds
+        try await cluster[id].takeSnapshot()
+      }
+    }
+  }
+
+  @Test func emptyLogHasEmptyBoundsAndReads() async throws {
+    try await cluster.run {
+      let bounds = try await cluster[1].bounds
+      #expect(bounds.isEmpty && bounds.lastIndex == 0)
+      #expect(try await cluster[1].entries().values() == [])
+    }
+  }
+
+  @Test func electionsDoNotAffectBoundsReadsOrConditions() async throws {
+    try await cluster.run {
+      let indices = try await append(1...3)
+      for id in cluster.nodes { try cluster.restart(id) }
+      let log = cluster[try cluster.follower()]
+      let bounds = try await log.bounds
+      #expect(bounds.firstIndex == indices[0] && bounds.lastIndex == indices[2])
+      #expect(try await log.entries().values() == [1, 2, 3])
+      #expect(try await log.append(4, ifLastIndexIs: indices[2]) > indices[2] + 1)
+    }
+  }
+
+  @Test func oneOfConcurrentConditionalAppendsSucceeds() async throws {
+    try await cluster.run {
+      let attempts = (0..<6).map { value in
+        cluster.start { try await cluster[NodeID(value % 3 + 1)].append(value, ifLastIndexIs: 0) }
+      }
+      var errors: [ReplicatedLogError] = []
+      for attempt in attempts {
+        do { _ = try await attempt.value } catch let error as ReplicatedLogError {
+          errors.append(error)
+        }
+      }
+      let last = try await cluster[1].bounds.lastIndex
+      #expect(errors.count == 5)
+      #expect(errors.allSatisfy { $0.code == .unexpectedIndex && $0.lastIndex == last })
+      #expect(try await cluster[1].entries().values().count == 1)
+    }
+  }
+
+  @Test func lastIndexSurvivesTrimsAndSnapshots() async throws {
+    try await cluster.run {
+      let last = try await append(1...30)[29]
+      try await cluster[1].trim(before: .max)
+      try await compact()
+      for id in cluster.nodes { try cluster.restart(id) }
+      let bounds = try await cluster[2].bounds
+      #expect(bounds.isEmpty && bounds.lastIndex == last)
+      try await cluster[2].append(31, ifLastIndexIs: last)
+      #expect(try await cluster[3].entries().values() == [31])
+    }
+  }
+
+  @Test func trimmedReadReportsTheFirstIndex() async throws {
+    try await cluster.run {
+      let indices = try await append(1...40)
+      try await cluster[1].trim(before: indices[35])
+      try await compact()
+      #expect(try await cluster[2].follow().first { _ in true }?.value == 36)
+      let error = await requestError { try await cluster[2].entries(from: .index(1)).values() }
+      #expect(error?.code == .compacted && error?.firstIndex == indices[35])
+    }
+  }
+
+  @Test(arguments: [false, true]) func laggingNodeReceivesTheRetainedRange(isNew: Bool) async throws
+  {
+    try await cluster.run {
+      let id = isNew ? 4 : try cluster.follower()
+      if !isNew { cluster.kill(id) }
+      let indices = try await append(1...100)
+      try await cluster[cluster.leader()].trim(before: indices[40])
+      try await compact()
+      let leader = cluster[try cluster.leader()]
+      #expect(try await #require(leader.status()).compacted > 2)
+      if isNew {
+        try cluster.join(id)
+        try await leader.add(id, at: cluster.address(of: id))
+      } else {
+        try cluster.restart(id)
+      }
+      #expect(try await cluster[id].entries().values() == Array(41...100))
+      try cluster.restart(id)
+      cluster.isolate(id)
+      try await cluster.sleep(for: .seconds(1))
+      cluster.heal()
+      #expect(try await cluster[id].entries().values() == Array(41...100))
+    }
+  }
+
+  @Test func sizeLimitFreesSpaceOnEveryReplica() async throws {
+    try await cluster.run {
+      try await cluster[1].setRetention(bytes: 128 << 10)
+      try await append(1...200)
+      try await cluster.sleep(for: .seconds(30))
+      let kept = try await cluster[1].entries().values()
+      #expect((25...70).contains(kept.count) && kept.last == 200)
+      for id in cluster.nodes {
+        #expect(try await cluster[id].entries().values() == kept)
+        #expect(try await #require(cluster[id].storage()).segments.count <= 6)
+      }
+    }
+  }
+
+  @Test func ageLimitSurvivesARestartAndKeepsRecentEntries() async throws {
+    try await cluster.run {
+      try await cluster[1].setRetention(age: .seconds(10))
+      try await append(1...2)
+      try await cluster.sleep(for: .seconds(5))
+      try await append(3...4)
+      for id in cluster.nodes { try cluster.restart(id) }
+      #expect(try await cluster[2].retention.age == .seconds(10))
+      try await cluster.sleep(for: .seconds(3))
+      #expect(try await cluster[2].entries().values() == [1, 2, 3, 4])
+      try await cluster.sleep(for: .seconds(3))
+      #expect(try await cluster[2].entries().values() == [3, 4])
+      try await cluster[2].setRetention()
+      try await cluster.sleep(for: .seconds(12))
+      #expect(try await cluster[3].entries().values() == [3, 4])
+    }
+  }
+
+  @Test func followingReadWaitsThroughAFailoverAndEndsWithTheNode() async throws {
+    try await cluster.run {
+      let log = cluster[try cluster.follower()]
+      let consumer = cluster.start { try await log.follow().values() }
+      try await append(1...3)
+      cluster.kill(try cluster.leader())
+      try await append(4...6)
+      try await cluster.sleep(for: .seconds(1))
+      log.stop()
+      #expect(try await consumer.value == Array(1...6))
+    }
+  }
+
+  @Test func enqueuedAppendsCommitInOrderBeforeAGracefulStop() async throws {
+    try await cluster.run {
+      let log = cluster[try cluster.leader()]
+      var pending: [PendingAppend] = []
+      for value in 1...50 { pending.append(try await log.enqueue([value])) }
+      log.stop()
+      for append in pending { try await append.committed() }
+      #expect(try await cluster[cluster.leader()].entries().values() == Array(1...50))
+    }
+  }
+
+  @Test func appendFromACancelledTaskHasNoEffect() async throws {
+    try await cluster.run {
+      let task = cluster.start { try await cluster[1].append(1) }
+      task.cancel()
+      let error = await requestError { try await task.value }
+      #expect(error?.code == .cancelled && error?.mayHaveTakenEffect == false)
+      let bounds = try await cluster[1].bounds
+      #expect(bounds.isEmpty)
+    }
+  }
+
+  @Test func invalidArgumentsAreRejected() async throws {
+    try await cluster.run {
+      let log = cluster[try cluster.leader()]
+      let errors = await [
+        requestError { try await log.append(contentsOf: []) },
+        requestError { try await log.setRetention(bytes: 0) },
+        requestError { try await log.setRetention(age: .seconds(-1)) },
+        requestError { try await log.add(4, at: "host:70000") },
+        requestError { try await log.add(4, at: "unknown:1") },
+      ]
+      #expect(errors.allSatisfy { $0?.code == .invalidRequest })
+    }
+  }
+
+  @Test func smallPayloadsDoNotShareTheirBatch() async throws {
+    let cluster = try TestCluster(nodes: 1) { ReplicatedLog(configuration: $0) }
+    let (first, second) = try await cluster.run {
+      try await cluster[1].append(contentsOf: (0..<400).map { [UInt8($0 % 256)] })
+      return (try await cluster[1].entries().values(), try await cluster[1].entries().values())
+    }
+    // Slices of a batch would be adjacent.
+    let addresses = first.map { unsafe $0.withUnsafeBytes { Int(bitPattern: $0.baseAddress) } }
+    #expect(first.count == 400 && first == second)
+    #expect(zip(addresses, addresses.dropFirst()).allSatisfy { $1 - $0 != 1 })
+  }
+}
