@@ -60,6 +60,10 @@ package final class Applier: @unchecked Sendable {
 
   private func apply(_ stored: StoredBatch, to state: any ReplicaState) throws {
     precondition(stored.indices.lowerBound <= applied + 1, "entries must be applied without gaps")
+    if lastAwaitedIndex <= applied, try state.applyWithoutPayloads(stored) {
+      applied = stored.indices.upperBound
+      return
+    }
     var reader = try stored.batch.reader(in: applied + 1...stored.indices.upperBound)
     let lastAwaitedIndex = lastAwaitedIndex
     while let entry = try reader.next() {

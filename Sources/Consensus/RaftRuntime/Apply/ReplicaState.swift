@@ -18,6 +18,9 @@ package protocol ReplicaState: AnyObject, Sendable {
   /// Applies an entry of any kind. Unless this method throws, the state must complete `proposer` by
   /// the end of the batch.
   func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws
+  /// Applies entries that have no proposers without decoding them, or returns `false` if the state
+  /// needs their payloads.
+  func applyWithoutPayloads(_ stored: StoredBatch) throws -> Bool
   func finishBatch(at index: LogIndex) throws
   /// Fails the proposers of the current batch after an error. The state is not used again.
   func abandonBatch()
@@ -41,6 +44,7 @@ extension ReplicaState {
   package func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?)
     -> LogIndex
   { 0 }
+  package func applyWithoutPayloads(_ stored: StoredBatch) -> Bool { false }
   package func finishBatch(at index: LogIndex) {}
   package func abandonBatch() {}
 }

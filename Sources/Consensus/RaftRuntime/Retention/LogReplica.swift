@@ -20,6 +20,12 @@ package final class LogReplica: ReplicaState, @unchecked Sendable {
     unsafe proposer?.succeed(unchecked: ())
   }
 
+  package func applyWithoutPayloads(_ stored: StoredBatch) throws -> Bool {
+    guard try stored.batch.rows().allSatisfy({ $0.kind == .data }) else { return false }
+    state.lastIndex = stored.indices.upperBound
+    return true
+  }
+
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: ()) }
 
   package func summary(at index: LogIndex) -> AppliedState {

@@ -32,7 +32,7 @@ package struct CommandEnvelope {
     (key, command) = (command[9..<end], command[end..<command.count])
   }
 
-  private static func hasMagic(_ bytes: borrowing Bytes) -> Bool {
+  static func hasMagic(_ bytes: borrowing Bytes) -> Bool {
     guard bytes.count > 8 else { return false }
     return unsafe bytes.span.unsafeLoadUnaligned(as: UInt64.self) == magic.littleEndian
   }

@@ -20,14 +20,25 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
     guard entry.kind == .data else { return }
-    let envelope = CommandEnvelope(decoding: entry.payload)
+    var context = CommandContext(index: entry.index, term: entry.term)
+    if CommandEnvelope.hasMagic(entry.payload) {
+      return try apply(CommandEnvelope(decoding: entry.payload), context, for: proposer)
+    }
+    context.needsOutput = proposer != nil
+    let output = try machine.apply(codec.command.decode(entry.payload), context: context)
+    unsafe proposer?.succeed(unchecked: output)
+  }
+
+  /// This method is never inlined, so that commands without a key do not pay for its type metadata.
+  @inline(never)
+  private func apply(
+    _ envelope: CommandEnvelope, _ context: CommandContext, for proposer: AnyProposalWaiter?
+  ) throws {
     let hasKey = !envelope.key.isEmpty
-    if hasKey, case (false, let original) = keys.insert(envelope.key, at: entry.index) {
+    if hasKey, case (false, let original) = keys.insert(envelope.key, at: context.index) {
       if let proposer { original.reply(to: proposer, codec: codec.output) }
       return
     }
-    var context = CommandContext(index: entry.index, term: entry.term)
-    context.needsOutput = hasKey || proposer != nil
     let output = try machine.apply(codec.command.decode(envelope.command), context: context)
     if hasKey { keys.update(keys.changes(caching: [try? codec.output?.encode(output)])) }
     unsafe proposer?.succeed(unchecked: output)
