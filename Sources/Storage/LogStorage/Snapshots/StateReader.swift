@@ -9,7 +9,7 @@ import SystemPackage
 /// The reader loads and verifies one block at a time. It throws an error rather than return corrupt
 /// data.
 ///
-///     mutating func restore(_ state: inout StateReader) throws {
+///     mutating func restore(from state: inout StateReader) throws {
 ///       items = []
 ///       while let item = try state.readRecord() { items.append(item) }
 ///     }

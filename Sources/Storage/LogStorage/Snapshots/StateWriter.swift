@@ -12,7 +12,7 @@ public typealias StateCapture = @Sendable (inout StateWriter) throws -> Void
 ///
 /// The writer buffers only one block, so a large state does not have to be serialized in memory.
 ///
-///     func capture() -> StateCapture {
+///     func snapshot() -> StateCapture {
 ///       { [items] state in
 ///         for item in items { try state.write(record: item) }
 ///       }
@@ -102,8 +102,8 @@ public struct StateWriter: ~Copyable {
 
   /// Runs a capture and returns its output in memory, for tests or for small states.
   ///
-  ///     var reader = StateReader(try StateWriter.bytes(of: original.capture()))
-  ///     try copy.restore(&reader)
+  ///     var reader = StateReader(try StateWriter.bytes(of: original.snapshot()))
+  ///     try copy.restore(from: &reader)
   public static func bytes(of capture: StateCapture) throws -> Bytes {
     let output = OutputBuffer()
     var writer = StateWriter { output.writer.bytes($0.span) }
