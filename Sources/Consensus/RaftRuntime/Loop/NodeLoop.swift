@@ -182,7 +182,12 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     case .apply(let index): member.applyScheduler.advanceTarget(to: index)
     case .restoreSnapshot(let name, let uid):
       member.applyScheduler.restore(name, uid: uid, group: member.node.group)
-    case .captureSnapshot: member.snapshots.takeAutomaticSnapshot()
+    case .captureSnapshot:
+      // The step that publishes a snapshot can request the next one. Complete the published one
+      // first, or the request would be ignored and not repeated until the retry interval is over.
+      member.snapshots.update(
+        newestIndex: member.node.snapshotIndex, isSaving: member.node.isTakingSnapshot)
+      member.snapshots.takeAutomaticSnapshot()
     case .saveSnapshot(let header): member.snapshots.save(header)
     case .resolve(let id, let outcome): proposals.resolve(id, outcome, context: self)
     case .readReady(let id, let index): proposals.completeRead(id, at: index)
