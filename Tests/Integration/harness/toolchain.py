@@ -14,13 +14,33 @@ _ENVIRONMENT = dict(os.environ)
 SHARED_BUILD = ["-c", "release", "--scratch-path", REPOSITORY / ".build"]
 
 
-def run_tool(*command, **options):
+def run_tool(*command, env=None, **options):
     """Runs a command in the checkout, as the user who started the tests."""
     __tracebackhide__ = True
     runner = run_as_root if STARTED_BY_ROOT else run
-    return runner(*command, cwd=REPOSITORY, env=_ENVIRONMENT, timeout=3600, **options)
+    env = {**_ENVIRONMENT, **(env or {})}
+    return runner(*command, cwd=REPOSITORY, env=env, timeout=3600, **options)
 
 
 def copy_built(path):
     """Copies a program from .build to the test's directory, where any user can run it."""
     return shutil.copy(REPOSITORY / ".build" / path, Path.cwd())
+
+
+def build_program(name, source, product, package):
+    """Builds one Swift file that imports one raftlog product, in a new package at `package`."""
+    (package / "Sources" / name).mkdir(parents=True)
+    (package / "Sources" / name / "main.swift").write_text(source)
+    (package / "Package.swift").write_text(
+        f"""// swift-tools-version: 6.2
+import PackageDescription
+
+let library = Target.Dependency.product(name: "{product}", package: "raftlog")
+let package = Package(
+  name: "{name}", platforms: [.macOS(.v26)],
+  dependencies: [.package(name: "raftlog", path: "{REPOSITORY}")],
+  targets: [.executableTarget(name: "{name}", dependencies: [library])])
+"""
+    )
+    run_tool("swift", "build", *SHARED_BUILD, "--package-path", package, "--product", name)
+    return copy_built(f"release/{name}")

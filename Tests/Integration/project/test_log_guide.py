@@ -3,28 +3,14 @@
 import re
 
 from harness.process import REPOSITORY, raftlog, run
-from harness.toolchain import SHARED_BUILD, copy_built, run_tool
-
-MANIFEST = f"""// swift-tools-version: 6.2
-import PackageDescription
-
-let storage = Target.Dependency.product(name: "LogStorage", package: "raftlog")
-let package = Package(
-  name: "LogGuide", platforms: [.macOS(.v26)],
-  dependencies: [.package(name: "raftlog", path: "{REPOSITORY}")],
-  targets: [.executableTarget(name: "LogGuide", dependencies: [storage])])
-"""
+from harness.toolchain import build_program
 
 
 def build_guide(package):
     guide = (REPOSITORY / "Docs/Guides/WriteAheadLog.md").read_text("utf-8")
     source = "\n".join(re.findall(r"(?s)```swift\n(.*?)```", guide))
     assert source.count("import ") == 1
-    (package / "Sources/LogGuide").mkdir(parents=True)
-    (package / "Sources/LogGuide/main.swift").write_text(source)
-    (package / "Package.swift").write_text(MANIFEST)
-    run_tool("swift", "build", *SHARED_BUILD, "--package-path", package, "--product", "LogGuide")
-    return copy_built("release/LogGuide")
+    return build_program("LogGuide", source, "LogStorage", package)
 
 
 def test_guide_program_keeps_its_state_and_works_with_the_tools(scratch):
