@@ -5,5 +5,7 @@ modules=(-I "$build/Modules")
 # Add the module maps of the C dependencies.
 while read -r map; do modules+=(-Xcc "-fmodule-map-file=$map"); done < <(
   find "$build" -mindepth 2 -maxdepth 2 -name module.modulemap
-  find .build/checkouts Sources -name module.modulemap -not -path '*/Benchmarks/*'
+  # The examples share the build directory, and GRDB has several maps for one module.
+  find .build/checkouts Sources -name module.modulemap -not -path '*/Benchmarks/*' \
+    -not -path '*/GRDB.swift/*'
 )

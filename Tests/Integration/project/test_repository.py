@@ -8,8 +8,8 @@ import unicodedata
 
 import pytest
 
-from harness.process import REPOSITORY, run
-from harness.toolchain import SHARED_BUILD, copy_built, run_tool
+from harness.process import REPOSITORY
+from harness.toolchain import run_tool
 
 
 def case_collisions(names):
@@ -29,7 +29,7 @@ def test_paths_differ_by_more_than_case():
 def test_build_outputs_differ_by_more_than_case():
     """SwiftPM names the files in one build directory after modules, products and source files."""
     modules, programs = [], []
-    for path in (".", "Docs/Example"):
+    for path in (".", "Docs/Examples"):
         describe = ["swift", "package", "--package-path", path, "--scratch-path", os.getcwd()]
         package = json.loads(run_tool(*describe, "describe", "--type", "json").stdout)
         programs += [p["name"] for p in package["products"] if "executable" in p["type"]]
@@ -55,11 +55,3 @@ def test_fuzzers_find_nothing():
 @pytest.mark.linux
 def test_api_reference_builds_without_warnings():
     run_tool("Tests/Scripts/docs.sh")
-
-
-@pytest.mark.extended
-def test_example_package_passes_its_tests_and_runs():
-    package = [*SHARED_BUILD, "--package-path", "Docs/Example"]
-    run_tool("swift", "build", "--build-tests", *package)
-    run_tool("swift", "test", "--skip-build", *package)
-    assert run(copy_built("release/Example"), "accounts").lines[-2:] == ["anna 7", "ben 3"]

@@ -1,0 +1,106 @@
+import Foundation
+import GRDB
+import RaftLog
+
+/// A job that is waiting to be run.
+public struct Job: Decodable, FetchableRecord, Sendable {
+  public let id: Int64
+  public let task: String
+}
+
+/// A job queue in SQLite. The output of each command is the ID of its job.
+public struct Jobs: PersistentStateMachine {
+  public enum Command: Codable, Sendable {
+    case add(task: String)
+    case finish(id: Int64)
+  }
+
+  public let pool: DatabasePool
+
+  /// Opens or creates the database in a directory.
+  public init(directory: String) throws {
+    try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
+    pool = try DatabasePool(path: "\(directory)/jobs.sqlite")
+    try pool.write { db in
+      try db.execute(
+        sql: """
+          CREATE TABLE IF NOT EXISTS checkpoint (id INTEGER PRIMARY KEY, value BLOB NOT NULL);
+          CREATE TABLE IF NOT EXISTS job (
+            id INTEGER PRIMARY KEY, task TEXT NOT NULL, completions INTEGER NOT NULL DEFAULT 0);
+          CREATE INDEX IF NOT EXISTS waiting ON job (id) WHERE completions = 0;
+          """)
+    }
+  }
+
+  // MARK: Queries
+
+  /// Returns the oldest job that has not been finished.
+  public func nextJob() async throws -> Job? {
+    try await pool.read { db in
+      try Job.fetchOne(db, sql: "SELECT * FROM job WHERE completions = 0 ORDER BY id LIMIT 1")
+    }
+  }
+
+  /// Returns the number of jobs that have not been finished.
+  public func waitingCount() async throws -> Int {
+    try await pool.read { db in try Table("job").filter(sql: "completions = 0").fetchCount(db) }
+  }
+
+  // MARK: Commands
+
+  public func apply(_ batch: CommandBatch<Command, Int64>) async throws -> [Int64] {
+    try await pool.write { db in
+      let outputs = try batch.map { try execute($0.command, in: db) }
+      for row in try batch.checkpoint(outputs).rows {
+        try db.execute(literal: "REPLACE INTO checkpoint VALUES (\(row.id), \(Data(row.value)))")
+      }
+      return outputs
+    }
+  }
+
+  public func lastCheckpoint() async throws -> Checkpoint? {
+    try await pool.read { db in
+      let rows = try Row.fetchAll(db, sql: "SELECT id, value FROM checkpoint")
+      return Checkpoint(rows: rows.map { Checkpoint.Row(id: $0["id"], value: $0["value"] as Data) })
+    }
+  }
+
+  private func execute(_ command: Command, in db: Database) throws -> Int64 {
+    switch command {
+    case .add(let task):
+      try db.execute(literal: "INSERT INTO job (task) VALUES (\(task))")
+      return db.lastInsertedRowID
+    case .finish(let id):
+      try db.execute(literal: "UPDATE job SET completions = completions + 1 WHERE id = \(id)")
+      return id
+    }
+  }
+
+  // MARK: Snapshots
+
+  public func snapshot() throws -> StateCapture {
+    let frozen = try pool.makeSnapshot()  // Begins a read transaction.
+    return { writer in
+      try withTemporaryFile("outgoing") { path in
+        try frozen.backup(to: DatabaseQueue(path: path))
+        try writer.write(contentsOfFile: path)
+      }
+    }
+  }
+
+  public func restore(from reader: inout StateReader) throws {
+    try withTemporaryFile("incoming") { path in
+      try reader.copyRemaining(toFile: path)
+      try DatabaseQueue(path: path).backup(to: pool)  // Replaces the database in one transaction.
+    }
+  }
+
+  /// Provides a path in an empty directory, so that SQLite never finds a journal that a crash left.
+  private func withTemporaryFile(_ name: String, _ body: (String) throws -> Void) throws {
+    let directory = "\(pool.path).\(name)"
+    try? FileManager.default.removeItem(atPath: directory)
+    try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: false)
+    defer { try? FileManager.default.removeItem(atPath: directory) }
+    try body("\(directory)/copy.sqlite")
+  }
+}
