@@ -2,13 +2,22 @@
 
 import re
 
+import pytest
+
 from harness.process import REPOSITORY
 
 DOCUMENTS = [
     path
-    for pattern in ("*.md", "Docs/*.md", "Docs/Guides/*.md", "Docs/Internals/*.md")
+    for pattern in (
+        "*.md",
+        "Docs/*.md",
+        "Docs/Examples/*.md",
+        "Docs/Guides/*.md",
+        "Docs/Internals/*.md",
+    )
     for path in sorted(REPOSITORY.glob(pattern))
 ]
+EXAMPLES = ["Docs/Examples/Package.swift", "Docs/Examples/Sources/*/*", "Docs/Examples/Tests/*/*"]
 
 
 def read(*patterns):
@@ -39,7 +48,7 @@ def test_cited_identifiers_exist():
     sources = ("Sources/**/*.swift", "Tests/*/**/*.swift", "Fuzz/Sources/**/*.swift")
     names = {p.stem for pattern in sources for p in REPOSITORY.glob(pattern)}
     names |= {p.name for p in REPOSITORY.glob("Tests/*")}
-    code = read(*sources, "Package.swift", "Docs/Example/Sources/*/*.swift", "Docs/Deploy/*")
+    code = read(*sources, "Package.swift", *EXAMPLES, "Docs/Deploy/*")
     names |= set(re.findall(r"\w+", code))
     unknown = [
         f"{document.name}: {name}"
@@ -52,16 +61,17 @@ def test_cited_identifiers_exist():
     assert unknown == []
 
 
-def test_embedding_guide_quotes_the_example_package():
-    example = " ".join(read("Docs/Example/Sources/*/*", "Docs/Example/Tests/*/*").split())
-    snippets = re.findall(r"(?s)```swift\n(.*?)```", read("Docs/Guides/Embedding.md"))
+@pytest.mark.parametrize("document", ["Guides/Embedding.md", "Reference.docc/Raft*.md"])
+def test_embedding_documents_quote_the_examples(document):
+    example = " ".join(read(*EXAMPLES).split())
+    snippets = re.findall(r"(?s)```swift\n(.*?)```", read(f"Docs/{document}"))
     assert snippets
     for snippet in snippets:
         assert " ".join(snippet.split()) in example
 
 
 def test_public_declarations_are_documented():
-    source = re.sub(r"(?m)^ *@\w+(\(.*\))?\n", "", read("Sources/**/*.swift"))
+    source = re.sub(r"(?m)^( *@\w+(\(.*\))?)+\n", "", read("Sources/**/*.swift"))
     declarations = re.findall(r"(?m)^(?=(.*)\n *((?:@\w+ )*public (?!import).*))", source)
     assert declarations
     assert [line for previous, line in declarations if "///" not in previous] == []
