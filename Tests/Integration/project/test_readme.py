@@ -49,7 +49,7 @@ def test_every_code_block_has_a_test_in_this_file():
         ("Try it", "text"),
         ("Embedding", "swift"),
         ("A standalone log", "swift"),
-        ("A replicated log", "swift"),
+        ("A replicated state machine", "swift"),
         ("Install", "sh"),
         ("Run a cluster", "sh"),
         ("From the shell", "sh"),
@@ -103,8 +103,8 @@ def test_shell_commands():
 @pytest.mark.parametrize(
     "heading, first_output, second_output",
     [
-        ("A standalone log", ["outOfRange", "hello"], ["outOfRange", "hello", "hello"]),
-        ("A replicated log", ["5", "5"], ["10", "10"]),
+        ("A standalone log", ["1 hello"], ["1 hello", "2 hello"]),
+        ("A replicated state machine", ["5", "5"], ["10", "10"]),
     ],
     ids=["standalone", "replicated"],
 )
@@ -119,7 +119,7 @@ def test_swift_program_keeps_its_state_across_runs(scratch, heading, first_outpu
         manifest += f'package.targets.append(.target(name: "{name}"))\n'
         manifest += f'package.targets[0].dependencies.append("{name}")\n'
     (package / "Package.swift").write_text(manifest)
-    source = re.sub(r"port: \d+", f"port: {free_port()}", snippet(heading, "swift"))
+    source = snippet(heading, "swift")
     assert source.count("import ") == 1
     (package / "Sources/App/main.swift").write_text(source)
     run_tool("swift", "build", *SHARED_BUILD, "--package-path", package, "--product", "App")
