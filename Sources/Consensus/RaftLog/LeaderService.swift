@@ -16,7 +16,8 @@ public struct LeaderService: Service {
   /// Runs until the node stops, the task is cancelled or the service shuts down gracefully. It does
   /// not run the node.
   ///
-  /// - Throws: Any other error that the closure throws while the node is the leader.
+  /// - Throws: Any other error that the closure throws while the node is the leader, or the error
+  ///   of `ClusterNode.run()` if the node fails.
   public func run() async throws {
     try await cancelWhenGracefulShutdown {
       var previous: Leadership?
@@ -25,6 +26,8 @@ public struct LeaderService: Service {
         if state.isLeader, try await lead(state) == .restart { previous = nil }
       }
     }
+    // A service group reports only the service that ends first, which is usually this one.
+    try node.outcome?.get()
   }
 
   private enum Next { case restart, waitForChange }

@@ -116,6 +116,14 @@ def test_job_queue_grows_from_one_node_without_a_port(examples):
         assert node.ask("add 21 task") == "added job 21"
 
 
+def test_job_queue_reports_why_its_node_failed(examples):
+    node = EmbeddedNode(examples / "JobQueue").start()
+    assert node.ask("add a task") == "added job 1"
+    node.stop()
+    shutil.rmtree(node.directory / "log")
+    assert "belongs to cluster" in run(node.program, "--data", node.directory, status=1).stderr
+
+
 @pytest.mark.extended
 def test_examples_run_in_a_package_that_depends_on_a_tagged_clone(scratch):
     """SwiftPM rejects unsafe flags in a versioned dependency, but not in a path dependency."""
