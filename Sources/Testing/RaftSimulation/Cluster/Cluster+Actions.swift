@@ -66,9 +66,16 @@ extension Cluster {
     // Fence one proposal in 16 to either the current or the previous term.
     let isFenced = bits >> 48 & 15 == 0
     let term = member.observation.term
-    propose(
-      to: member, count: count, bytes: Int(bits % 20 == 0 ? 4000 : 8 + bits % 300),
-      fence: isFenced ? term - min(term, bits >> 52 & 1) : nil)
+    var options = ProposalOptions(fence: isFenced ? term - min(term, bits >> 52 & 1) : nil)
+    if let retention = plan.retention, (bits >> 16 & 0xFFFF) % retention.trimEvery == 0 {
+      options.kind = .retention
+    }
+    // Make one proposal in eight conditional. Either guess can be right or wrong.
+    if bits >> 53 & 7 == 0 {
+      options.expectedLastIndex =
+        bits >> 56 & 1 == 0 ? member.stateMachine.lastDataIndex : member.observation.last.index
+    }
+    propose(to: member, count: count, bytes: Int(bits % 20 == 0 ? 4000 : 8 + bits % 300), options)
   }
 
   /// Performs an action that affects several nodes.

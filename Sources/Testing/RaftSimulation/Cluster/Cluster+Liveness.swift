@@ -9,8 +9,9 @@ extension Cluster {
   /// Removes the faults from at least a quorum and checks that the cluster becomes available.
   ///
   /// Within three simulated minutes, the cluster must elect a leader, commit a proposal and apply
-  /// it on every healthy member. A scrub must then leave no corruption. If the injected damage
-  /// exceeds the recovery guarantees, the run is counted in the report but does not fail.
+  /// it on every healthy member. A scrub must then leave no corruption, and those members must have
+  /// all retained entries. If the injected damage exceeds the recovery guarantees, the run is
+  /// counted in the report but does not fail.
   func converge() {
     faultsEnabled = false
     network.heal()
@@ -48,7 +49,8 @@ extension Cluster {
       advance(to: time + 1_000_000_000, stepsMax: .max)
       guard oracle.violation == nil else { return }
       if hasConverged(leader, through: targetIndex) {
-        return checkScrubRepairsDamage(in: leader.configuration)
+        checkScrubRepairsDamage(in: leader.configuration)
+        return checkRetainedEntriesAreReadable(in: leader.configuration)
       }
     }
     if isBlockedByDataLoss {
@@ -140,7 +142,7 @@ extension Cluster {
     else { return false }
     return availableMembers(of: configuration).allSatisfy {
       $0.isUp && $0.hasServedRead && $0.stateMachine.applied == leader.stateMachine.applied
-        && $0.stateMachine.chainHash == leader.stateMachine.chainHash
+        && $0.stateMachine.chainHash == leader.stateMachine.chainHash && !isBehindSnapshot($0)
         && (plan.hasFaultyMinority || $0.node.lossRecord == nil)
     } && members.allSatisfy { $0.pendingRequests.isEmpty || $0.permanentFault == .flaky }
   }

@@ -19,8 +19,7 @@ struct RequestKey: Hashable {
 
 /// A pending request. Reads are tracked separately, by `ClusterOracle`.
 enum ClusterRequest {
-  /// A proposal. If `fence` is set, the entries may be appended only in that term.
-  case proposal([ProposedEntry], fence: Term?)
+  case proposal([ProposedEntry], ProposalOptions)
   case membershipChange
   case leadershipTransfer
 }
@@ -38,14 +37,30 @@ extension Cluster {
     case .unknown: report.reach(.unknownOutcome)
     case .rejected(let reason):
       if case .overloaded = reason { report.reach(.overloaded) }
-      if case .proposal(let entries, _) = request { oracle.recordRejection(entries) }
+      guard case .proposal(let entries, let options) = request else { return }
+      oracle.recordRejection(entries)
+      if case .unexpectedIndex(let last) = reason { checkFailedCondition(options, last, member) }
+    }
+  }
+
+  private func checkFailedCondition(
+    _ options: ProposalOptions, _ last: LogIndex, _ member: SimulatedMember
+  ) {
+    report.reach(.conditionFailed)
+    // If a leader has applied its entire log, its state machine has the last application entry.
+    let (machine, node) = (member.stateMachine, member.observation)
+    let isKnown = node.role == .leader && machine.applied == node.last.index
+    if options.expectedLastIndex ?? last == last || isKnown && last != machine.lastDataIndex {
+      oracle.recordViolation(
+        "node \(member.id) wrongly rejected a proposal because of last index \(last)")
     }
   }
 
   private func checkCompleted(_ request: ClusterRequest, at position: LogPosition) {
     switch request {
-    case .proposal(let entries, let fence):
-      if let fence, position.term != fence {
+    case .proposal(let entries, let options):
+      if options.expectedLastIndex != nil { report.reach(.conditionMet) }
+      if let fence = options.fence, position.term != fence {
         oracle.recordViolation("a proposal fenced to term \(fence) was committed at \(position)")
       }
       oracle.recordAcknowledgement(entries, through: position.index)
@@ -70,8 +85,10 @@ extension Cluster {
   ///   - member: The member that receives the proposal.
   ///   - count: The number of entries.
   ///   - bytes: The size of each payload, which is rounded up to a multiple of 8.
-  ///   - fence: The only term in which the entries may be appended, or `nil` for any term.
-  func propose(to member: SimulatedMember, count: Int = 1, bytes: Int, fence: Term? = nil) {
+  ///   - options: The kind of the entries and the conditions for appending them.
+  func propose(
+    to member: SimulatedMember, count: Int = 1, bytes: Int, _ options: ProposalOptions = .init()
+  ) {
     guard member.isUp, !member.isHalted else { return }
     let tags = ProposalTag.makeTags(count: count, using: &random)
     let payloads = tags.map { tag in
@@ -83,12 +100,12 @@ extension Cluster {
     let entries = zip(tags, payloads).map {
       ProposedEntry(tag: $0, checksum: CRC32C.checksum($1.span))
     }
-    step(
-      member,
-      .propose(
-        register(.proposal(entries, fence: fence), of: member), payloads,
-        ProposalOptions(fence: fence))
-    )
+    oracle.recordProposal(entries, options)
+    let last = member.observation.last
+    step(member, .propose(register(.proposal(entries, options), of: member), payloads, options))
+    if oracle.isRejected(tags[0]), member.observation.last != last {
+      oracle.recordViolation("node \(member.id) appended entries for a rejected proposal")
+    }
   }
 
   func read(from member: SimulatedMember) {
@@ -114,6 +131,6 @@ extension Cluster {
     // Deliver the captured state after a delay, during which the node keeps applying entries.
     let state = member.stateMachine.encoded(padding: padding)
     let dueTime = time + 1000 + random.next() % 3_000_000
-    queue.add(.captured(member.id, member.boot, member.stateMachine.applied, state), at: dueTime)
+    queue.add(.captured(member.id, member.boot, member.stateMachine, state), at: dueTime)
   }
 }

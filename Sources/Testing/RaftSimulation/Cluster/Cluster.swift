@@ -23,7 +23,7 @@ final class Cluster {
     case stepDisk(NodeID, Int, NodeLane)
     case apply(NodeID, Int)
     case nodeEvent(NodeID, Int, NodeEvent)
-    case captured(NodeID, Int, LogIndex, Bytes)
+    case captured(NodeID, Int, SimulatedStateMachine, Bytes)
     case start(NodeID, Int)
     case exit(NodeID, Int)
     case freeDisk(NodeID, Int)
@@ -130,7 +130,7 @@ final class Cluster {
         seed: random.next(), reporter: .silent)
       if member.incarnation != opened.incarnation { member.termSeenByPeers = 0 }
       member.incarnation = opened.incarnation
-      member.stateMachine = SimulatedStateMachine()
+      member.stateMachine = SimulatedStateMachine(retainsEntries: plan.retention != nil)
       if opened.snapshotIndex > 0, let snapshot = opened.snapshot {
         member.stateMachine = try SimulatedStateMachine(snapshot.stateReader)
         oracle.checkRestored(member.stateMachine, by: member.id)
@@ -150,6 +150,7 @@ final class Cluster {
         handleEntryLoss(member, loss)
       }
       report.starts += 1
+      if isBehindSnapshot(member) { report.reach(.startedBehindSnapshot) }
       // Tell the node the highest term that its peers have seen from it, so that the node can
       // detect a loss of its hard state.
       scheduleEvent(member, .peerObservedTerm(member.termSeenByPeers), after: 1_000_000)
@@ -214,12 +215,12 @@ final class Cluster {
       if let member = runningMember(id, boot), !postponeIfPaused(scheduled, for: member) {
         step(member, event)
       }
-    case .captured(let id, let boot, let index, let state):
+    case .captured(let id, let boot, let machine, let state):
       guard let member = runningMember(id, boot), !postponeIfPaused(scheduled, for: member) else {
         return
       }
       member.capturedState = state
-      step(member, .snapshotCaptured(index))
+      step(member, .snapshotCaptured(machine.applied, firstRetained: machine.firstRetained))
       member.capturedState = nil
     }
   }
@@ -272,6 +273,7 @@ final class Cluster {
     oracle.check(member, in: self)
     beliefs.check(member, stepEffects)
     checkMember(member)
+    checkRetention(of: member)
     if steps % 64 == 0 { member.rememberDisk() }
     if steps % 500 == 0 { checkDurableState(of: member) }
     for effect in stepEffects { execute(effect, of: member) }
@@ -317,6 +319,12 @@ final class Cluster {
       }
       if case .repairReply = packet.envelope.message, !packet.batches.isEmpty {
         report.reach(.repairEntriesSent)
+        let first = packet.batches[0].header.firstIndex
+        if plan.retention != nil, first >= oracle.startIndex,
+          first <= member.node.snapshotIndex ?? 0
+        {
+          report.reach(.retainedEntriesSentForRepair)
+        }
       }
       if case .appendReply(let reply) = packet.envelope.message, case .entryLost = reply.result {
         report.reach(.snapshotForLostEntries)
@@ -344,7 +352,10 @@ final class Cluster {
       scheduleEvent(member, .filesScrubbed(scrub.run(in: member.disk)), after: 100_000)
     case .verifySegment(let segment):
       let result = Result { () throws(LogError) in try segment.run(in: member.disk) }
-      if case .success(.some) = result { report.reach(.segmentReceived) }
+      if case .success(.some) = result {
+        report.reach(.segmentReceived)
+        if isBehindSnapshot(member) { report.reach(.segmentReceivedBehindSnapshot) }
+      }
       scheduleEvent(
         member, .segmentVerified(segment.info.uid, result),
         after: 100_000 + random.next() % 5_000_000)
@@ -377,7 +388,9 @@ final class Cluster {
         "node \(member.id) reported a protocol violation by node \(peer): \(reason)")
     case .halt(let reason): handleHalt(reason, member)
     case .report(.followerLostEntries), .report(.rolledBack): break
-    case .report(.diskFull): report.reach(.fullDisk)
+    case .report(.diskFull):
+      report.reach(.fullDisk)
+      if isBehindSnapshot(member) { report.reach(.fullDiskBehindSnapshot) }
     case .report(.snapshotFailed), .report(.steppedDown), .report(.storageWarning),
       .report(.unrepairable), .report(.lossRecordChanged):
       break
@@ -482,7 +495,12 @@ final class Cluster {
     } catch {
       return step(member, .stateMachineFailed("cannot decode entry \(first): \(error)"))
     }
-    step(member, .applied(member.stateMachine.applied))
+    let machine = member.stateMachine
+    step(
+      member,
+      .applied(
+        machine.applied, firstRetained: machine.firstRetained, lastDataIndex: machine.lastDataIndex)
+    )
     scheduleApply(member)
   }
 
@@ -491,7 +509,7 @@ final class Cluster {
       let indices = stored.indices
       for entry in try stored.batch.entries(in: indices)
       where entry.index == member.stateMachine.applied + 1 && entry.index <= member.applyTarget {
-        member.stateMachine.apply(entry)
+        member.stateMachine.apply(entry, plan.retention)
         oracle.checkApplied(entry, member.stateMachine, by: member.id)
         if plan.snapshotEvery > 0, entry.index % plan.snapshotEvery == 0 {
           takeSnapshot(of: member, padding: Int(random.next() % 3000))
@@ -503,6 +521,7 @@ final class Cluster {
   private func restore(_ name: SnapshotName, _ uid: UID, _ member: SimulatedMember) {
     do {
       let file = try SnapshotFile(name.description, group: group, in: member.disk)
+      if isBehindSnapshot(member) { report.reach(.snapshotInstalledBehindSnapshot) }
       guard name.index > member.stateMachine.applied else {
         return scheduleEvent(member, .snapshotRestored(uid), after: 100_000)
       }
@@ -511,6 +530,7 @@ final class Cluster {
       oracle.checkRestored(member.stateMachine, by: member.id)
       oracle.resetConfigurations(of: member.id)
       report.reach(.snapshotInstalled)
+      if isBehindSnapshot(member) { report.reach(.snapshotAheadOfLog) }
       scheduleEvent(member, .snapshotRestored(uid), after: 100_000)
     } catch {
       step(member, .stateMachineFailed("cannot restore snapshot \(name): \(error)"))

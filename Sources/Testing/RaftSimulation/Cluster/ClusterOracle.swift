@@ -5,9 +5,9 @@ import RaftNode
 
 /// Checks cluster-wide safety properties after every step of every node.
 ///
-/// The properties are those in figure 3 of the Raft paper, plus durability, proposal atomicity and
-/// read linearizability. The checks are incremental: the oracle remembers what it has verified
-/// instead of comparing entire logs after each step.
+/// The properties are those in figure 3 of the Raft paper, plus durability, proposal atomicity,
+/// proposal conditions and read linearizability. The checks are incremental: the oracle remembers
+/// what it has verified instead of comparing entire logs after each step.
 struct ClusterOracle {
   /// A description of the first violation, if any.
   private(set) var violation: String?
@@ -22,6 +22,12 @@ struct ClusterOracle {
   private var appliedChecksums: [UInt32] = []
   /// The configuration at the last entry that any node has applied.
   var appliedConfiguration = Configuration()
+  /// The start of the retained range after the last entry that any node has applied.
+  private(set) var startIndex: LogIndex = 1
+  /// The last applied entry of kind `data`.
+  private var lastDataIndex: LogIndex = 0
+  /// The options of each unapplied proposal, by its first tag.
+  private var proposalOptions: [ProposalTag: ProposalOptions] = [:]
   private var appliedTags: Set<ProposalTag> = []
   /// The tag that must be applied next, or `nil` between proposals.
   private var expectedTag: ProposalTag?
@@ -239,11 +245,24 @@ struct ClusterOracle {
       appliedConfiguration = configuration
     }
     checkProposal(entry)
+    lastDataIndex = machine.lastDataIndex
+    startIndex = machine.firstRetained ?? startIndex
     checkAcknowledgedPayload(entry.index)
   }
 
   private mutating func checkProposal(_ entry: Entry) {
-    let tag = entry.kind == .data ? try? ProposalTag(of: entry.payload) : nil
+    let isProposed = entry.kind == .data || entry.kind == .retention
+    let tag = isProposed ? try? ProposalTag(of: entry.payload) : nil
+    if let tag, let options = proposalOptions.removeValue(forKey: tag) {
+      if entry.kind != options.kind {
+        recordViolation("entry \(entry.index) has kind \(entry.kind), expected \(options.kind)")
+      }
+      if let expected = options.expectedLastIndex, expected != lastDataIndex {
+        recordViolation(
+          "entry \(entry.index) was conditional on last index \(expected), "
+            + "but follows application entry \(lastDataIndex)")
+      }
+    }
     if let tag, !appliedTags.insert(tag).inserted || rejectedTags.contains(tag) {
       recordViolation("entry \(entry.index) belongs to a duplicated or rejected proposal")
     }
@@ -261,6 +280,21 @@ struct ClusterOracle {
       recordViolation("node \(id) restored an incorrect state at index \(machine.applied)")
     }
   }
+
+  /// Checks that an entry read from a node's disk is the one that was applied at its index.
+  mutating func checkRetained(_ entry: Entry, on id: NodeID) {
+    let i = Int(entry.index) - 1
+    if entry.term != committedTerms[i] || CRC32C.checksum(entry.payload.span) != appliedChecksums[i]
+    {
+      recordViolation("retained entry \(entry.index) of node \(id) differs from the applied entry")
+    }
+  }
+
+  mutating func recordProposal(_ entries: [ProposedEntry], _ options: ProposalOptions) {
+    proposalOptions[entries[0].tag] = options
+  }
+
+  func isRejected(_ tag: ProposalTag) -> Bool { rejectedTags.contains(tag) }
 
   mutating func recordAcknowledgement(_ entries: [ProposedEntry], through last: LogIndex) {
     acknowledgements += 1

@@ -42,6 +42,14 @@ package enum ClusterFault: String, Sendable, CaseIterable {
 /// Each seed disables a random subset of faults so that the others are tested more intensively
 /// (Groce et al., "Swarm Testing").
 package struct ClusterPlan: Sendable {
+  /// The behavior of a state machine that retains entries.
+  struct Retention {
+    /// One proposal in this many is a trim.
+    let trimEvery: UInt64
+    /// A trim keeps fewer entries than this.
+    let entriesKeptMax: UInt64
+  }
+
   /// The number of initial members.
   package let nodes: Int
   /// The number of nodes that start outside the cluster and may be added later.
@@ -75,6 +83,8 @@ package struct ClusterPlan: Sendable {
   /// Every node takes a snapshot when its applied index is a multiple of this value. Zero disables
   /// these snapshots.
   let snapshotEvery: UInt64
+  /// How the state machine retains entries, or `nil` if it retains none.
+  let retention: Retention?
 
   init(_ random: inout SplitMix64) {
     nodes = Int(1 + random.next() % 7)
@@ -131,6 +141,10 @@ package struct ClusterPlan: Sendable {
       options.raft.clockDriftMax = hasDrift ? 900 : 0
     }
     self.options = options
+    let retention = Retention(
+      trimEvery: [3, 10, 40][Int(random.next() % 3)],
+      entriesKeptMax: [8, 30, 100][Int(random.next() % 3)])
+    self.retention = random.next() % 5 < 2 ? retention : nil
   }
 
   func options(of id: NodeID) -> NodeOptions {
@@ -182,6 +196,7 @@ package struct ClusterPlan: Sendable {
       + "\(electionOptionBits == nil ? "" : "mixed pre-vote and check-quorum settings; ")"
       + "\(interruptsRecovery ? "crashes during recovery; " : "")"
       + "\(quorumDamageStep == nil ? "" : "damage to a quorum; ")"
+      + "\(retention == nil ? "" : "retained entries; ")"
       + "\(silencesLeaders ? "new leaders silenced; " : "")"
       + "\(hasFaultyMinority ? "permanently faulty minority; " : "")action weights: "
       + actions.joined(separator: ", ")

@@ -51,6 +51,15 @@ package enum CoveragePoint: String, Sendable, CaseIterable {
   case minoritySendOnly = "member permanently unable to receive"
   case minorityFlaky = "member permanently flaky"
   case incarnationMismatch = "incarnation mismatch detected"
+  case snapshotAheadOfLog = "snapshot installed before its retained entries"
+  case startedBehindSnapshot = "node started behind its snapshot"
+  case snapshotInstalledBehindSnapshot = "snapshot received by a node behind its snapshot"
+  case segmentReceivedBehindSnapshot = "segment received by a node behind its snapshot"
+  case fullDiskBehindSnapshot = "disk full on a node behind its snapshot"
+  case retainedEntriesSentForRepair = "retained entries sent to repair a peer"
+  case retainedRangeRead = "retained range read from disk"
+  case conditionMet = "conditional proposal committed"
+  case conditionFailed = "conditional proposal rejected"
 
   /// The number of seeds that a simulation must run before `--require-coverage` treats a failure to
   /// reach this point as an error.
