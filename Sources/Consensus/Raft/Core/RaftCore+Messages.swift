@@ -192,7 +192,8 @@ extension TransferFile {
     case .snapshot(let info):
       info.position.index >= 1 && info.configuration.index <= info.position.index
         && (info.boundary == info.position
-          || info.boundary.index < info.position.index && info.boundary.term <= info.position.term)
+          || info.boundary.index < info.position.index && info.boundary.term <= info.position.term
+            && (info.boundary.index == 0) == (info.boundary.term == 0))
     case .segment(let info):
       info.last.index > info.previous.index && info.last.term >= info.previous.term
         && (info.previous.index == 0) == (info.previous == LogPosition())
