@@ -12,6 +12,35 @@ import Testing
     #expect(header.bytes == header.encoded.count)
   }
 
+  @Test(arguments: [
+    LogPosition(), LogPosition(term: 2, index: 9), LogPosition(term: 6, index: 69),
+  ])
+  func boundaryRoundTripsInFormat12(_ boundary: LogPosition) throws {
+    var header = header
+    header.boundary = boundary
+    let bytes = header.encoded
+    #expect(try SnapshotHeader(decoding: bytes.span) == header)
+    let fields = [14, 80, 88].map { UInt64(bytes.array[$0]) }
+    #expect(fields == [2, 70 - boundary.index, boundary.term])
+  }
+
+  @Test func headerWithoutRetainedEntriesKeepsFormat10() {
+    let bytes = header.encoded.array
+    #expect(header.boundary == header.position)
+    #expect(bytes[14] == 0 && bytes[76..<104].allSatisfy { $0 == 0 })
+  }
+
+  @Test(arguments: [(71, 1), (70, 1), (5, 7)] as [(UInt8, UInt8)])
+  func impossibleBoundaryIsRejected(retained: UInt8, term: UInt8) {
+    var bytes = header.encoded.array
+    (bytes[80], bytes[88]) = (retained, term)
+    let checksum = CRC32C.checksum(Bytes(Array(bytes[12...])).span)
+    for i in 0..<4 { bytes[8 + i] = UInt8(truncatingIfNeeded: checksum >> (8 * i)) }
+    let forged = Bytes(bytes)
+    let error = #expect(throws: FormatError.self) { _ = try SnapshotHeader(decoding: forged.span) }
+    #expect(error?.code == .inconsistent)
+  }
+
   @Test func bitFlipsInHeaderAreDetected() {
     let valid = header.encoded.array
     for offset in valid.indices {

@@ -47,7 +47,7 @@ import Testing
     let snapshot = SnapshotInfo(
       position: position,
       configuration: ConfigurationEntry(index: 3, configuration: configuration),
-      uid: UID(high: 4, low: 4), bytes: 1 << 40)
+      uid: UID(high: 4, low: 4), bytes: 1 << 40, boundary: LogPosition(term: 2, index: 5))
     let batches = [batch(8, [4, 4, 4]), batch(11, [4, 5, 5], configuration: configuration)]
     // The first batch starts at index 8, before the first appended entry.
     let entries = LogSlice(
@@ -85,7 +85,7 @@ import Testing
     let outcomes: [RequestOutcome] = [
       .done(position), .unknown, .rejected(.notLeader(hint: nil)), .rejected(.malformed),
       .rejected(.overloaded(waiting: 5, limit: 6, unit: .bytes)), .rejected(.fenced(current: 9)),
-      .rejected(.transferring(to: 3)), .rejected(.noSpace),
+      .rejected(.transferring(to: 3)), .rejected(.noSpace), .rejected(.unexpectedIndex(last: 7)),
     ]
     let proposal = Proposal(id: id, count: 3, bytes: proposedBytes, fence: 5)
     func envelope(_ message: Message) -> Envelope { Envelope(from: 1, to: 2, term: 5, message) }
@@ -116,6 +116,51 @@ import Testing
         decoded.chunk == packet.chunk && decoded.batches.map(\.bytes) == packet.batches.map(\.bytes)
       )
       #expect(decoded.encoded == packet.encoded)
+    }
+  }
+
+  /// Encodes and decodes a forwarded proposal of one entry.
+  private func forward(_ kind: EntryKind, ifLastIndexIs index: LogIndex? = nil) throws -> Proposal?
+  {
+    var builder = BatchBuilder(group: group, firstIndex: 1)
+    builder.append(Bytes("entry").span, kind: kind, term: 0)
+    var proposal = Proposal(id: RequestID(rawValue: 1), count: 1, bytes: 0)
+    proposal.expectedLastIndex = index
+    let request = ProposeRequest(proposal: proposal, boot: Boot(counter: 1, random: 2), sequence: 1)
+    let packet = Packet(
+      Envelope(from: 1, to: 2, term: 5, .propose(request)),
+      batches: [try Batch(builder.finish(.none).body)])
+    let message = try Packet(decoding: packet.encoded, group: group).envelope.message
+    return if case .propose(let decoded) = message { decoded.proposal } else { nil }
+  }
+
+  @Test(arguments: [nil, 0, 7, .max] as [LogIndex?], [EntryKind.data, .retention])
+  func forwardedProposalKeepsConditionAndKind(_ index: LogIndex?, _ kind: EntryKind) throws {
+    let proposal = try #require(try forward(kind, ifLastIndexIs: index))
+    #expect(proposal.expectedLastIndex == index && proposal.kind == kind)
+  }
+
+  @Test(arguments: [EntryKind.noop, .configuration, EntryKind(rawValue: 200)])
+  func forwardedProposalOfInternalKindIsRejected(_ kind: EntryKind) {
+    #expect(throws: FormatError.self) { try forward(kind) }
+  }
+
+  @Test func outOfRangeIndicesAreRejected() {
+    let snapshot = SnapshotInfo(
+      position: position, configuration: ConfigurationEntry(index: 0, configuration: .init()),
+      uid: group, bytes: 5, boundary: LogPosition(term: 1, index: .max))
+    let chunk = FileChunk(
+      file: .snapshot(snapshot), offset: 0, bytes: 5, epoch: epoch, firstContactIndex: 1)
+    let reply = ProposeReply(
+      id: RequestID(rawValue: 1), boot: Boot(counter: 1, random: 2),
+      outcome: .rejected(.unexpectedIndex(last: .max)))
+    for packet in [
+      Packet(Envelope(from: 1, to: 2, term: 5, .chunk(chunk)), chunk: Bytes("chunk")),
+      Packet(Envelope(from: 1, to: 2, term: 5, .proposeReply(reply))),
+    ] {
+      let bytes = packet.encoded
+      let error = #expect(throws: FormatError.self) { try Packet(decoding: bytes, group: group) }
+      #expect(error?.code == .outOfRange)
     }
   }
 

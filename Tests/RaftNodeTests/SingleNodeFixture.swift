@@ -34,6 +34,8 @@ final class SingleNodeFixture {
   var scrubDirectory: (any StorageDirectory)?
   /// Set to `false` to simulate a stalled state machine.
   var appliesEntries = true
+  /// The first index that the state machine retains, if any.
+  var firstRetained: LogIndex?
   /// Set to `false` to queue disk jobs until `runPendingJobs()` is called.
   var autoCompletes = true
   private var pendingJobs: [DiskJob] = []
@@ -117,10 +119,12 @@ final class SingleNodeFixture {
   }
 
   /// Builds a snapshot file and its metadata, as a peer would send them.
-  func makeSnapshotFile(at name: SnapshotName, _ state: Bytes) throws -> (SnapshotInfo, Bytes) {
+  func makeSnapshotFile(at name: SnapshotName, _ state: Bytes, boundary: LogPosition? = nil) throws
+    -> (SnapshotInfo, Bytes)
+  {
     let header = SnapshotHeader(
       group: node.group, uid: UID(high: 8, low: 8), name: name, configurationIndex: 0,
-      configuration: node.status.configuration.configuration.encoded)
+      configuration: node.status.configuration.configuration.encoded, boundary: boundary)
     var encoder = SnapshotEncoder()
     var writer = ByteWriter(capacity: 2 * state.count + 1000)
     for part in [encoder.begin(header), encoder.block(state), encoder.finish()] {
@@ -133,7 +137,7 @@ final class SingleNodeFixture {
   /// Makes the node save `state` as its snapshot at `index`.
   func takeSnapshot(_ state: Bytes, at index: LogIndex) {
     capturedState = state
-    step(.snapshotCaptured(index))
+    step(.snapshotCaptured(index, firstRetained: firstRetained))
   }
 
   func step(_ event: NodeEvent) {
@@ -154,7 +158,8 @@ final class SingleNodeFixture {
     case .send(let packet): sent.append(packet.envelope.message)
     case .sendChunk(let envelope, _): sent.append(envelope.message)
     case .restoreSnapshot(_, let uid): return .snapshotRestored(uid)
-    case .apply(let index): return appliesEntries ? .applied(index) : nil
+    case .apply(let index):
+      return appliesEntries ? .applied(index, firstRetained: firstRetained) : nil
     case .captureSnapshot: snapshotRequestCount += 1
     case .saveSnapshot(let header): return .snapshotSaved(header.uid, Result { try save(header) })
     case .verifySnapshot(let file, let info):

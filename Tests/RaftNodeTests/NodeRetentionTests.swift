@@ -1,0 +1,180 @@
+import LogBuffers
+import LogFormat
+import LogIO
+import LogRecovery
+import LogStorage
+import Raft
+import RaftNode
+import SimulatedIO
+import Testing
+
+/// Tests a node whose state machine retains entries.
+@Suite struct NodeRetentionTests {
+  private let leader = Member(id: 2, incarnation: UID(high: 1, low: 2))
+
+  /// Returns a sole voter with 40 entries in several segments, and a snapshot of all of them.
+  private func makeSoleVoter(retainingFrom first: LogIndex) throws -> SingleNodeFixture {
+    var options = NodeOptions()
+    options.engine.segmentBytes = 64 << 10
+    options.engine.initialSegmentBytes = 64 << 10
+    options.engine.compression = .none
+    let fixture = try SingleNodeFixture(options)
+    fixture.firstRetained = first
+    for index in 2...40 { _ = fixture.propose([Bytes("entry \(index).")]) }
+    fixture.takeSnapshot(Bytes("state"), at: 40)
+    return fixture
+  }
+
+  /// Installs a snapshot at index 10 that retains the entries after index 4.
+  private func installSnapshot(on fixture: SingleNodeFixture) throws {
+    let (info, file) = try fixture.makeSnapshotFile(
+      at: SnapshotName(index: 10, term: 1), Bytes("state"), boundary: LogPosition(term: 1, index: 4)
+    )
+    let chunk = FileChunk(
+      file: .snapshot(info), offset: 0, bytes: file.count,
+      epoch: ReplicationEpoch(boot: fixture.node.boot), firstContactIndex: 10)
+    fixture.deliver(.chunk(chunk), from: leader, term: 1, chunk: file)
+  }
+
+  private func append(_ indices: ClosedRange<LogIndex>, to fixture: SingleNodeFixture) throws {
+    var builder = BatchBuilder(group: fixture.node.group, firstIndex: indices.lowerBound)
+    for index in indices { builder.append(Bytes("entry \(index).").span, kind: .data, term: 1) }
+    let request = AppendRequest(
+      previous: LogPosition(term: 1, index: indices.lowerBound - 1),
+      entries: LogSlice(indices, term: 1, bytes: 100), commit: indices.upperBound,
+      epoch: ReplicationEpoch(boot: fixture.node.boot), firstContactIndex: 10)
+    fixture.deliver(
+      .append(request), from: leader, term: 1, batches: [try Batch(builder.finish(.none).body)])
+  }
+
+  private func payload(at index: LogIndex, of node: borrowing Node, on disk: SimulatedDisk) throws
+    -> Bytes?
+  {
+    let source = node.entries(from: index, through: index, bytesMax: 1 << 20)
+    let batch = try source?.read(bytesMax: 1 << 20, in: disk).first?.batch
+    return try batch?.entries(in: index...index).first?.payload
+  }
+
+  // MARK: Compaction
+
+  @Test func releasedSegmentsAreDeletedOnIdleNode() throws {
+    let fixture = try makeSoleVoter(retainingFrom: 30)
+    for _ in 0..<3 { fixture.advanceTime(.seconds(1)) }
+    try fixture.reopen()
+    #expect((2...30).contains(fixture.node.firstIndex))
+    #expect(try payload(at: 30, of: fixture.node, on: fixture.disk) == Bytes("entry 30."))
+  }
+
+  @Test func fullDiskDoesNotCompactRetainedEntries() throws {
+    let fixture = try makeSoleVoter(retainingFrom: 5)
+    fixture.disk.capacity = 0
+    for _ in 0..<100 where !fixture.didReportDiskFull { _ = fixture.propose([Bytes("more")]) }
+    try #require(fixture.didReportDiskFull)
+    #expect(fixture.node.status.compacted == 4)
+  }
+
+  @Test func boundaryNeverMovesBackward() throws {
+    let fixture = try makeSoleVoter(retainingFrom: 30)
+    fixture.firstRetained = 0
+    _ = fixture.propose([Bytes("more")])
+    fixture.takeSnapshot(Bytes("state"), at: 41)
+    let file = try SnapshotFile("snapshot-41-1", group: fixture.node.group, in: fixture.disk)
+    #expect(file.info.boundary == LogPosition(term: 1, index: 29))
+  }
+
+  // MARK: Catching up
+
+  @Test func followerRestartsBehindSnapshotAndCatchesUp() throws {
+    let fixture = try SingleNodeFixture(peers: [leader])
+    try installSnapshot(on: fixture)
+    #expect(fixture.node.applied == 10 && fixture.node.lastPosition.index == 4)
+    try append(5...7, to: fixture)
+    try fixture.reopen()
+    #expect(fixture.node.lastPosition.index == 7 && fixture.node.lossRecord == nil)
+    fixture.advanceTime(.seconds(100))
+    #expect(fixture.node.roleKind == .follower)
+    try append(8...11, to: fixture)
+    try fixture.reopen()
+    #expect(fixture.node.firstIndex == 5 && fixture.node.lastPosition.index == 11)
+    #expect(try payload(at: 5, of: fixture.node, on: fixture.disk) == Bytes("entry 5."))
+  }
+
+  @Test func interruptedInstallationResetsLogToBoundary() throws {
+    let fixture = try SingleNodeFixture(peers: [leader])
+    fixture.autoCompletes = false
+    try installSnapshot(on: fixture)
+    for _ in 0..<20 where fixture.node.snapshotIndex != 10 { fixture.runPendingJobs() }
+    try #require(fixture.node.snapshotIndex == 10 && fixture.node.firstIndex == 1)
+    try fixture.reopen()
+    #expect(fixture.node.lastPosition == LogPosition(term: 1, index: 4))
+    #expect(fixture.node.roleKind == .follower && fixture.node.applied == 10)
+  }
+
+  // MARK: Quorum recovery
+
+  /// Creates the new cluster and checks that its log starts at `first` and reaches the snapshot.
+  private func expectCluster(from recovery: QuorumRecovery, startsAt first: LogIndex) throws {
+    let disk = SimulatedDisk()
+    let group = try recovery.createCluster(
+      7, at: "there:1", in: disk, options: NodeOptions(), seed: 3, reporter: .silent)
+    let opened = try NodeOpener.open(
+      7, disk, group: group, options: NodeOptions(), seed: 4, reporter: .silent)
+    #expect(opened.snapshot?.info.boundary.index == first - 1)
+    let node = opened.start(applied: recovery.snapshot.index, seed: 5, at: .zero)
+    let status = node.status
+    #expect(status.compacted == first - 1 && status.last.index == recovery.last.index + 1)
+    #expect(status.halt == nil && status.members.map(\.id) == [7])
+    for index in first..<recovery.last.index + 1 {
+      let payload = try payload(at: index, of: node, on: disk)
+      #expect(payload == Bytes("entry \(index)."))
+    }
+  }
+
+  @Test(arguments: [[], ManifestHeader.names])
+  func quorumRecoveryCopiesRetainedEntries(without names: [String]) throws {
+    let fixture = try makeSoleVoter(retainingFrom: 5)
+    fixture.step(.close)
+    for name in names { try fixture.disk.remove(name) }
+    let recovery = try QuorumRecovery(from: fixture.disk)
+    #expect(recovery.retainedLoss == nil && recovery.last.index == 40)
+    try expectCluster(from: recovery, startsAt: 5)
+  }
+
+  @Test func quorumRecoveryLosesRetainedEntriesThroughCorruptOne() throws {
+    let fixture = try makeSoleVoter(retainingFrom: 5)
+    fixture.step(.close)
+    for file in try fixture.disk.list() where SegmentName(file.name) != nil {
+      let bytes = try fixture.disk.open(file.name, .read).read(file.size, at: 0).array
+      guard let range = bytes.firstRange(of: Array("entry 20.".utf8)) else { continue }
+      try fixture.flipBit(file.name, at: range.lowerBound)
+    }
+    let recovery = try QuorumRecovery(from: fixture.disk)
+    #expect(recovery.retainedLoss == Loss(5...20) && recovery.last.index == 40)
+    try expectCluster(from: recovery, startsAt: 21)
+  }
+
+  @Test(arguments: [[], ManifestHeader.names])
+  func quorumRecoveryKeepsRetainedEntriesAfterMissingSegment(without names: [String]) throws {
+    let fixture = try makeSoleVoter(retainingFrom: 5)
+    _ = fixture.propose([Bytes("entry 41.")])
+    fixture.step(.close)
+    let segments = try fixture.disk.list().compactMap { SegmentName($0.name) }
+      .sorted { $0.sequence < $1.sequence }
+    try #require(segments.count > 2)
+    for name in names + [segments[1].description] { try fixture.disk.remove(name) }
+    let recovery = try QuorumRecovery(from: fixture.disk)
+    let first = segments[2].firstIndex
+    #expect(recovery.retainedLoss == Loss(5...first - 1) && recovery.last.index == 41)
+    try expectCluster(from: recovery, startsAt: first)
+  }
+
+  @Test func quorumRecoveryBehindSnapshotLosesRetainedEntries() throws {
+    let fixture = try SingleNodeFixture(peers: [leader])
+    try installSnapshot(on: fixture)
+    try append(5...7, to: fixture)
+    fixture.step(.close)
+    let recovery = try QuorumRecovery(from: fixture.disk)
+    #expect(recovery.retainedLoss == Loss(5...10) && recovery.last.index == 10)
+    try expectCluster(from: recovery, startsAt: 11)
+  }
+}
