@@ -63,7 +63,13 @@ package enum CoveragePoint: String, Sendable, CaseIterable {
 
   /// The number of seeds that a simulation must run before `--require-coverage` treats a failure to
   /// reach this point as an error.
-  package var seedsMin: Int { self == .snapshotForLostEntries ? 50_000 : 1 }
+  package var seedsMin: Int {
+    switch self {
+    case .snapshotForLostEntries: 50_000
+    case .fullDiskBehindSnapshot: 20_000
+    default: 1
+    }
+  }
 }
 
 /// The statistics and coverage counters of one or more `ClusterExplorer` runs.
