@@ -157,21 +157,30 @@ extension Cluster {
   {
     guard let destroyed = member.damage?.destroyedEntries, !destroyed.isEmpty else { return false }
     let peers = availableMembers(of: configuration)
-    func lacksCopy(of entry: LogPosition, neededBy holder: SimulatedMember) -> Bool {
-      holder.durableLog.stores(entry)
-        && !peers.contains {
-          $0.durableLog.stores(entry) && $0.damage?.destroyedEntries.contains(entry) != true
-        }
-    }
     func mayCampaign(_ peer: SimulatedMember) -> Bool {
-      let unknown = peer.damage?.possibleConfigurations ?? []
-      return peer.durableLog.lossRecord == nil
-        && !unknown.contains { lacksCopy(of: $0, neededBy: peer) }
+      peer.durableLog.lossRecord == nil && !hasIrreplaceableConfiguration(peer, among: peers)
     }
     return destroyed.contains { entry in
-      lacksCopy(of: entry, neededBy: member)
+      lacksCopy(of: entry, neededBy: member, among: peers)
         && !isQuorum(of: configuration) { !$0.durableLog.stores(entry) && mayCampaign($0) }
     }
+  }
+
+  /// Returns whether no peer can replace a destroyed entry that may be a configuration.
+  func hasIrreplaceableConfiguration(_ member: SimulatedMember, among peers: [SimulatedMember])
+    -> Bool
+  {
+    let unknown = member.damage?.possibleConfigurations ?? []
+    return unknown.contains { lacksCopy(of: $0, neededBy: member, among: peers) }
+  }
+
+  private func lacksCopy(
+    of entry: LogPosition, neededBy holder: SimulatedMember, among peers: [SimulatedMember]
+  ) -> Bool {
+    holder.durableLog.stores(entry)
+      && !peers.contains {
+        $0.durableLog.stores(entry) && $0.damage?.destroyedEntries.contains(entry) != true
+      }
   }
 
   /// Returns the members of a configuration that were not wiped and have no permanent fault.

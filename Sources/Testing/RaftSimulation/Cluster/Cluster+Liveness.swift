@@ -168,14 +168,20 @@ extension Cluster {
   /// log.
   ///
   /// Nodes that are down or have a permanent fault are excluded. Unless `ignoringDataLoss` is
-  /// `true`, two more rules apply. A node that was wiped after it joined the configuration is
+  /// `true`, three more rules apply. A node that was wiped after it joined the configuration is
   /// excluded. A node with a loss record cannot campaign, and votes only if the candidate's log
-  /// reaches the record's upper bound.
+  /// reaches the record's upper bound. A node that cannot repair an unknown configuration cannot
+  /// campaign.
   private func hasElectableNode(ignoringDataLoss: Bool) -> Bool {
     let healthy = members.filter { $0.isUp && $0.permanentFault == nil }
     return healthy.contains { candidate in
       let status = candidate.status
       let configuration = status.configuration.configuration
+      if !ignoringDataLoss, candidate.node.hasUnknownConfiguration,
+        hasIrreplaceableConfiguration(candidate, among: healthy)
+      {
+        return false
+      }
       func wouldVote(_ id: NodeID) -> Bool {
         let member = member(id)
         guard healthy.contains(where: { $0 === member }) else { return false }
