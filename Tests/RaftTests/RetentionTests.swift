@@ -29,6 +29,7 @@ import Testing
     let node = LoneCore(terms: [1, 1, 1, 1])
     node.append(after: boundary, through: 10, term: 3)
     node.step(.applied(10))
+    node.step(.hasSpace(hasSpace))
     node.step(.snapshotTaken(snapshot, compactThrough: hasSpace ? 10 : 0))
     node.step(.hasSpace(hasSpace))
     #expect(node.status.snapshot == position && node.status.compacted == 4)
