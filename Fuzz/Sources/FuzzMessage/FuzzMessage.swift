@@ -166,7 +166,7 @@ private enum MessageSamples {
     let info = SnapshotInfo(
       position: position,
       configuration: ConfigurationEntry(index: 3, configuration: configuration),
-      uid: UID(high: 4, low: 4), bytes: 100)
+      uid: UID(high: 4, low: 4), bytes: 100, boundary: LogPosition(term: 2, index: 5))
     let chunk = FileChunk(
       file: .snapshot(info), offset: 0, bytes: 5, epoch: epoch, firstContactIndex: 6)
     let segment = SegmentInfo(
