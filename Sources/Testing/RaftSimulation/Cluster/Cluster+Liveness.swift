@@ -176,7 +176,10 @@ extension Cluster {
     let healthy = members.filter { $0.isUp && $0.permanentFault == nil }
     return healthy.contains { candidate in
       let status = candidate.status
-      let configuration = status.configuration.configuration
+      // After a repair, the candidate would use the configuration of a peer with the same log.
+      let twin = healthy.first { $0.status.last == status.last && !$0.node.hasUnknownConfiguration }
+      let configuration =
+        (candidate.node.hasUnknownConfiguration ? twin ?? candidate : candidate).configuration
       if !ignoringDataLoss, candidate.node.hasUnknownConfiguration,
         hasIrreplaceableConfiguration(candidate, among: healthy)
       {
