@@ -146,7 +146,7 @@ final class MembershipCoordinator: @unchecked Sendable {
       let peer = pending.address
       return rejectPendingMember(
         "node \(peer.id) at \(peer.address) is unreachable or has not joined; start it there "
-          + "with `raftlog serve --join`, then repeat the command")
+          + "with the join option (`--join` or NodeConfiguration.join), then repeat the request")
     }
     host.announce()
     host.execute(at: host.now + Self.probeInterval) { [self] in
