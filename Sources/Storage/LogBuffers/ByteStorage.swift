@@ -14,6 +14,13 @@ package final class ByteStorage: @unchecked Sendable {
   let capacity: Int
 
   private static let alignment = 4096
+  /// Buffers of at least this size are aligned within a larger allocation, whose address is stored
+  /// just before the buffer.
+  ///
+  /// glibc's `posix_memalign` cannot reuse a freed block for another request of the same size,
+  /// because it searches for the size plus the alignment. With large buffers, the fragmentation
+  /// doubled the resident memory of a node that was catching up.
+  private static let paddedBytesMin = 128 << 10
 
   init(capacity requested: Int) {
     if let size = BufferPool.size(for: requested) {
@@ -25,8 +32,15 @@ package final class ByteStorage: @unchecked Sendable {
     } else {
       capacity = requested
     }
-    unsafe base = UnsafeMutableRawPointer.allocate(
-      byteCount: max(capacity, 1), alignment: capacity >= 4096 ? Self.alignment : 16)
+    guard capacity >= Self.paddedBytesMin else {
+      unsafe base = UnsafeMutableRawPointer.allocate(
+        byteCount: max(capacity, 1), alignment: capacity >= 4096 ? Self.alignment : 16)
+      return
+    }
+    let block = UnsafeMutableRawPointer.allocate(
+      byteCount: capacity + Self.alignment, alignment: 16)
+    unsafe base = block + (Self.alignment - Int(bitPattern: block) & (Self.alignment - 1))
+    unsafe base.storeBytes(of: block, toByteOffset: -8, as: UnsafeMutableRawPointer.self)
   }
 
   deinit {
@@ -34,7 +48,8 @@ package final class ByteStorage: @unchecked Sendable {
     {
       return
     }
-    unsafe base.deallocate()
+    guard capacity >= Self.paddedBytesMin else { return unsafe base.deallocate() }
+    unsafe base.load(fromByteOffset: -8, as: UnsafeMutableRawPointer.self).deallocate()
   }
 }
 
