@@ -75,8 +75,11 @@ public struct RaftOptions: Hashable, Sendable {
   /// The size in bytes of the largest segment that this node accepts as a file. Larger segments are
   /// replicated with AppendEntries. Defaults to 4 GiB.
   public var segmentBytesMax = Layout.segmentBytesMax
-  /// The chunk size in bytes for snapshot and segment transfers. Defaults to 512 KiB.
-  public var chunkBytes = 512 << 10
+  /// The chunk size in bytes for snapshot and segment transfers.
+  ///
+  /// Defaults to 508 KiB, so that a chunk and its headers fit in a buffer of 512 KiB. Buffer sizes
+  /// are rounded up to a power of two.
+  public var chunkBytes = 508 << 10
   /// The maximum number of unacknowledged chunks per follower. Defaults to 16.
   public var chunksMax = 16
 
