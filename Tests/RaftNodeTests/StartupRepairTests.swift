@@ -137,6 +137,22 @@ import Testing
     #expect(try corruptFindings() == [])
   }
 
+  /// The watermark covers entry 1, so that entry is kept. Nothing shows that entry 2 followed it.
+  @Test func fileTruncatedInsideDurableFrameCausesLossRecord() throws {
+    var random = SplitMix64(seed: 1)
+    let payload = Bytes((0..<6000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+    let entry = Entry(index: 1, term: 1, kind: .data, payload: payload)
+    try receive(Batch(encoding: [entry], group: fixture.node.group))
+    idle()
+    let watermark = try #require(try fixture.disk.list().first { $0.name == "watermark" })
+    let contents = try fixture.disk.open(watermark.name, .read).read(watermark.size, at: 0)
+    try receive(terms: [1])
+    try fixture.disk.open(watermark.name, .update).write(contents, at: 0)
+    try fixture.disk.open(segment, .update).truncate(to: 2 * Layout.page)
+    try restart()
+    #expect(status.last.index == 1 && status.lossRecord == LossRecord(term: 1, upperBound: nil))
+  }
+
   @Test func termsAreNotGuessedAcrossTermChange() throws {
     try receive(terms: [1, 1, 2, 2])
     idle()

@@ -178,6 +178,9 @@ package struct MemberLog: Sendable {
       recordLoss(upperBound: isBounded ? found.upperBound.map { max($0, found.terms.last) } : nil)
       isLossAmbiguous = hasFullSize && damage.allSatisfy { $0.verdict == .ambiguousTail }
       discardedTail = (record.fileName, found.end.offset)
+    } else if scan.fileBytes < record.capacity, !state.isClosed {
+      // The file ends inside a frame whose entries are known. Later frames have left no trace.
+      recordLoss(upperBound: nil)
     }
     // Normal tail recovery handles a segment whose durable frames are intact.
     guard damage.contains(where: \.verdict.preventsOpen) else { return }
