@@ -1,4 +1,8 @@
+import LogIO
+import LogStorage
 import RaftLogTesting
+import RaftNode
+import SimulatedIO
 import Testing
 
 /// Tests `ReplicatedLog` in a simulated cluster.
@@ -113,6 +117,26 @@ import Testing
       try await cluster.sleep(for: .seconds(1))
       cluster.heal()
       #expect(try await cluster[id].entries().values() == Array(41...100))
+    }
+  }
+
+  @Test func logStartsAfterTheEntriesThatQuorumRecoveryLost() async throws {
+    try await cluster.run {
+      try await append(1...40)
+      try await compact()
+      for id in cluster.nodes { cluster.kill(id) }
+      let (survivor, recovered) = (cluster[diskOf: 1], SimulatedDisk())
+      let segments = try survivor.list().map(\.name).filter { SegmentName($0) != nil }
+      try survivor.remove(segments.sorted()[1])
+      _ = try QuorumRecovery(from: survivor).createCluster(
+        1, at: cluster.address(of: 1), in: recovered, options: .small, seed: 9,
+        reporter: StorageReporter(nil))
+      cluster[diskOf: 1] = recovered
+      try cluster.restart(1)
+      let first = try await #require(cluster[1].entries().first { _ in true })
+      #expect(first.value > 1)
+      #expect(try await cluster[1].entries().values() == Array(first.value...40))
+      #expect(try await cluster[1].bounds.firstIndex == first.index)
     }
   }
 

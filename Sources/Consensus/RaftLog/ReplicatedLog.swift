@@ -126,24 +126,21 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
     }
   }
 
-  /// Skips the internal entries at the start of the range. Returns `nil` after a concurrent trim.
+  /// Skips the internal entries at the start of the range, and any entries that `recover-quorum`
+  /// had to give up. Returns `nil` after a concurrent trim.
   private func firstEntryIndex(in state: RetentionState) async throws(ReplicatedLogError)
     -> LogIndex?
   {
     let start = state.startIndex
-    if start >= state.lastIndex { return start }
+    if start > state.lastIndex { return start }
     if case let known = knownStart.withLock({ $0 }), known.contains(start) {
       return known.upperBound
     }
-    var cursor = LogCursor(self, from: .index(start), consistency: .local, isFollowing: false)
-    do {
-      guard let first = try await cursor.next()?.index else { return nil }
-      knownStart.withLock { $0 = start...first }
-      return first
-    } catch {
-      guard error.code == .compacted else { throw error }
-      return nil
-    }
+    var cursor = LogCursor(self, from: .earliest, consistency: .local, isFollowing: false)
+    let first = try await cursor.next()?.index
+    guard try await retentionState(nil, .local).startIndex == start else { return nil }
+    if let first { knownStart.withLock { $0 = start...first } }
+    return min(first ?? .max, state.lastIndex + 1)
   }
 
   // MARK: Retention
