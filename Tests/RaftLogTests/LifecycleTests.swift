@@ -66,6 +66,7 @@ import Tracing
       }
       #expect(error?.code == .listenFailed)
       #expect(await requestError { try await second.perform(1) }?.nodeError == error)
+      #expect(error?.errorDescription == error?.message)
     }
   }
 
