@@ -13,7 +13,7 @@ extension ClusterNode {
   /// This node's view of the leader: the current value, followed by each change.
   ///
   ///     for await state in node.leadership { health.isLeader = state.isLeader }
-  public var leadership: LeadershipUpdates { LeadershipUpdates(publisher: leadershipPublisher) }
+  public var leadership: LeadershipUpdates { LeadershipUpdates(node: self) }
 
   /// Returns the log's disk usage, or `nil` while the node is bootstrapping, joining or recovering.
   public func storage() async throws(ReplicatedLogError) -> StorageStatus? {

@@ -1,3 +1,4 @@
+import Logging
 import Raft
 public import ServiceLifecycle
 import Synchronization
@@ -121,6 +122,10 @@ public class ClusterNode: Service, @unchecked Sendable {
       let prepared = NodeRuntime(
         options, host: host, directory: directory, applier: applier, leadership: leadershipPublisher
       ) { [termination, leadershipPublisher] error in
+        if let error {
+          options.logger.error(
+            "node failed", metadata: ["node": "\(options.id)", "error": "\(error)"])
+        }
         termination.complete(error.map { .failure($0) } ?? .success(()))
         leadershipPublisher.finish()
       }
