@@ -89,6 +89,7 @@ final class NodeReporter: @unchecked Sendable {
         metadata: [
           "command": "RAFT ADD \(address.id) \(address.address)",
           "alternative": "raftlog members replace OLD_ID \(address) --at CLIENT_ADDRESS",
+          "embedded": "add(\(address.id), at: \"\(address.address)\") on the leader",
         ])
     }
     if let record = node.lossRecord { lossRecordChanged(to: record, last: last.index) }

@@ -33,6 +33,12 @@ extension CommandCodec where Command: Codable & Sendable, Output == Void {
   }
 }
 
+extension CommandCodec {
+  /// Explains why `json` does not apply to a state machine.
+  @available(*, unavailable, message: "Command must be Codable, and Output must be Codable or Void")
+  public static var json: Self { fatalError("an unavailable property cannot be called") }
+}
+
 extension CommandCodec<Bytes, Bytes> {
   /// Stores commands and outputs unchanged.
   public static var bytes: Self { Self(command: .bytes, output: .bytes) }
