@@ -74,6 +74,16 @@ import Testing
     #expect(try await failure(bug, seed: seed).description == error.description)
   }
 
+  @Test func differenceNamesTheFirstField() {
+    struct State: Equatable { var locks: [String: [Int]] }
+    let common = State(locks: ["a": [1], "b": [1, 2]])
+    let changed = Difference(common, State(locks: ["a": [1], "b": [1, 3]]))
+    #expect(
+      [changed?.path, changed?.first, changed?.second] == [#"state.locks["b"][1]"#, "2", "3"])
+    #expect(Difference(common, State(locks: ["b": [1, 2]]))?.second == "nothing")
+    #expect(Difference(common, common) == nil)
+  }
+
   @Test func incompleteSnapshotIsFoundOnASingleNode() async throws {
     #expect(try await failure(.incompleteSnapshot, nodes: 1, seed: 1).code == .diverged)
   }

@@ -36,6 +36,8 @@ package final class SimulatedWorld: Sendable {
     var separated: [(NodeID, NodeID)] = []
     var protocolViolation: String?
     var hosts: [NodeID: SimulatedHost] = [:]
+    /// The number of the first event that was submitted since the last step, if there is one.
+    var firstWaitingEvent: Int?
   }
 
   private let state: Mutex<State>
@@ -92,6 +94,9 @@ package final class SimulatedWorld: Sendable {
 
   // MARK: Events
 
+  /// Identifies work that was submitted from outside the simulation and that no step has followed.
+  var firstWaitingEvent: Int? { state.withLock { $0.firstWaitingEvent } }
+
   /// Schedules work on a host's event loop.
   func schedule(
     _ host: SimulatedHost, at time: UInt64, as kind: CostKind? = nil,
@@ -99,6 +104,9 @@ package final class SimulatedWorld: Sendable {
   ) {
     state.withLock { state in
       if let kind { state.costCounts[kind.rawValue] += 1 }
+      if state.runningHost == nil, state.firstWaitingEvent == nil {
+        state.firstWaitingEvent = state.costCounts[CostKind.handOff.rawValue]
+      }
       state.events.add(Event(host: host, work: work), at: max(time, state.now))
     }
   }
@@ -131,6 +139,7 @@ package final class SimulatedWorld: Sendable {
   /// - Returns: False if there is no such event, in which case the clock advances to `deadline`.
   package func step(until deadline: UInt64) -> Bool {
     let event = state.withLock { state -> Event? in
+      state.firstWaitingEvent = nil
       guard let next = state.events.nextTime, next <= deadline,
         let (time, event) = state.events.removeFirst()
       else {

@@ -25,7 +25,8 @@ extension TestCluster {
   /// In each round, clients call `workload` repeatedly while nodes crash, lose power, are
   /// partitioned, take snapshots and transfer leadership. The faults then end, and the states are
   /// compared. They are compared again after one node has restarted from a new snapshot. This finds
-  /// commands that are not deterministic and snapshots that omit part of the state.
+  /// state changes that are not deterministic and snapshots that omit part of the state. Outputs
+  /// are not compared.
   ///
   /// All replicas share one process, so a dependence on the host or on Swift's per-process hash
   /// seed can go unnoticed.
@@ -163,12 +164,23 @@ extension TestCluster {
     if ids.count == 1, snapshot == before.index, after.index == snapshot + 1,
       after.state != before.state
     {
-      throw error(
-        .diverged,
-        "node \(id) had \(before.state) at index \(snapshot), but \(after.state) after a restart; "
-          + "check that the snapshot contains the entire state")
+      throw divergence(
+        (before.state, "before a restart"), (after.state, "after it"), at: snapshot)
     }
     return after.state
+  }
+
+  private func divergence(
+    _ a: (state: Any, place: String), _ b: (state: Any, place: String), at index: LogIndex
+  ) -> SimulationError {
+    let details =
+      Difference(a.state, b.state).map {
+        "\($0.path) is \($0.first) \(a.place), but \($0.second) \(b.place)"
+      } ?? "the state \(a.place) is not equal to the state \(b.place)"
+    return error(
+      .diverged,
+      "divergence at or before index \(index): \(details); check that commands are deterministic "
+        + "and that snapshots contain the entire state")
   }
 
   /// Reads every replica at the same index, and throws unless the states are equal.
@@ -193,11 +205,8 @@ extension TestCluster {
         guard let other = states.firstIndex(where: { $0 != states[0] }) else {
           return (index, states[0])
         }
-        throw error(
-          .diverged,
-          "the replicas diverged at or before index \(index): node \(ids[0]) has \(states[0]), but "
-            + "node \(ids[other]) has \(states[other]); check that commands are deterministic and "
-            + "that snapshots contain the entire state")
+        throw divergence(
+          (states[0], "on node \(ids[0])"), (states[other], "on node \(ids[other])"), at: index)
       }
       try await sleep(for: .milliseconds(100))
     }

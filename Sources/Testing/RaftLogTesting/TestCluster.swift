@@ -40,6 +40,8 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   private let initialIDs: [NodeID]
   private let makeNode: (NodeConfiguration) throws -> Node
   private var members: [NodeID: Member] = [:]
+  /// Explains the hang of a test that awaits a request outside of `run`.
+  private var watchdog: Task<Void, any Error>?
 
   /// Creates a cluster and starts its nodes with empty disks.
   ///
@@ -55,6 +57,15 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
     nodes: Int = 3, seed: UInt64 = 1, node: @escaping (NodeConfiguration) throws -> Node
   ) throws {
     try self.init(nodes: nodes, seed: seed, in: SimulatedWorld(seed: seed), node: node)
+    watchdog = Task.detached { [world] in
+      var previous: Int?
+      repeat {
+        previous = world.firstWaitingEvent
+        try await Task.sleep(for: .seconds(5))
+      } while previous == nil || previous != world.firstWaitingEvent
+      Logger(label: "raftlog").warning(
+        "the test cluster is not advancing; await the methods of a node inside TestCluster.run")
+    }
   }
 
   package init(
@@ -71,6 +82,7 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   }
 
   deinit {
+    watchdog?.cancel()
     for id in nodes { kill(id) }
     world.shutdown()
   }
