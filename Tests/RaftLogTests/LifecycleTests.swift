@@ -46,6 +46,19 @@ import Tracing
     }
   }
 
+  @Test func directoryOfAnotherKindOfNodeIsRejectedWithoutWrites() async throws {
+    let log = ReplicatedLog(configuration: configuration)
+    _ = try await log.withRunning { try await log.append("1".utf8) }
+    let machine = Sum.node(configuration)
+    let error = await #expect(throws: NodeError.self) {
+      try await machine.withRunning { try await machine.perform(2) }
+    }
+    #expect(error?.message.contains("written by a ReplicatedLog") == true)
+    let reopened = ReplicatedLog(configuration: configuration)
+    #expect(
+      try await reopened.withRunning { try await reopened.entries().values() } == [Bytes("1")])
+  }
+
   @Test func requestToANodeThatIsNeverRunNamesTheCause() async {
     var configuration = configuration
     configuration.requestTimeout = .milliseconds(10)

@@ -114,14 +114,15 @@ public class ClusterNode: Service, @unchecked Sendable {
     _ lifecycle: inout Lifecycle, _ custom: (any StorageDirectory)?, _ makeHost: () throws -> Host
   ) throws -> Host {
     do {
-      let options = try configuration.validated()
+      var options = try configuration.validated()
+      options.node.noopPayload = applier.kind.noopPayload
       let directory = try custom ?? POSIXDirectory(path: options.path, create: true)
       lifecycle.lock = try LogOpener.lock(
         directory, options: options.node.engine, isMember: true, seed: .random(in: 0 ... .max))
       let host = try makeHost()
       let prepared = NodeRuntime(
         options, host: host, directory: directory, applier: applier, leadership: leadershipPublisher
-      ) { [termination, leadershipPublisher] error in
+      ) { [termination, leadershipPublisher, options] error in
         if let error {
           options.logger.error(
             "node failed", metadata: ["node": "\(options.id)", "error": "\(error)"])

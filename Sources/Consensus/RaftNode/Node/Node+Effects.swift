@@ -122,7 +122,7 @@ extension Node {
         try PayloadBatch(packet.batches[0])
       }
       return entries.map { [encoded($0, slice)] } ?? []
-    case (.noop, _): return [encoded(PayloadBatch([Bytes()], kind: .noop), slice)]
+    case (.noop, _): return [encoded(PayloadBatch([noopPayload], kind: .noop), slice)]
     case (.configuration(let configuration), _):
       return [encoded(PayloadBatch([configuration.encoded], kind: .configuration), slice)]
     case (.received, .packet(let packet)):

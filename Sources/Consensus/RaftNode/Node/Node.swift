@@ -43,6 +43,7 @@ package struct Node: ~Copyable {
   /// The minimum size, in bytes, at which a segment is sent to a follower as a file instead of with
   /// AppendEntries.
   let segmentTransferBytesMin: Int
+  let noopPayload: Bytes
   var segmentScrubber: SegmentScrubber
   var snapshotScrubber: SnapshotScrubber
   var fileScrubber = FileScrubber()
@@ -92,6 +93,7 @@ package struct Node: ~Copyable {
     self.engine = engine
     self.snapshots = snapshots
     segmentTransferBytesMin = options.segmentTransferBytesMin
+    noopPayload = options.noopPayload
     segmentScrubber = SegmentScrubber(cycle: options.scrubCycle, seed: seed)
     snapshotScrubber = SnapshotScrubber(cycle: options.scrubCycle)
     self.applied = applied

@@ -1,4 +1,4 @@
-import LogBuffers
+package import LogBuffers
 package import LogFormat
 package import LogIO
 package import LogRecovery
@@ -25,6 +25,8 @@ public struct NodeOptions: Sendable {
   ///
   /// Smaller segments are replicated with AppendEntries. The default is 4 MiB.
   public var segmentTransferBytesMin = 4 << 20
+  /// The payload of the no-op entry that this node appends when it becomes the leader.
+  package var noopPayload = Bytes()
 
   /// Creates the default options.
   public init() {

@@ -14,6 +14,7 @@ package final class Applier: @unchecked Sendable {
   /// The uncompressed size after which a batch is finished, even if more entries have been read.
   private static let batchBytesMax = 1 << 20
 
+  package let kind: ReplicaKind
   /// Nil after a failure or a shutdown.
   private var state: (any ReplicaState)?
   private var applied: LogIndex = 0
@@ -23,7 +24,7 @@ package final class Applier: @unchecked Sendable {
   private var lastAwaitedIndex: LogIndex = 0
   private var readers: [AnyReadWaiter] = []
 
-  package init(_ state: any ReplicaState) { self.state = state }
+  package init(_ state: any ReplicaState) { (self.state, kind) = (state, state.kind) }
 
   /// Loads the state at startup, and restores the snapshot if it is newer.
   ///
@@ -32,7 +33,7 @@ package final class Applier: @unchecked Sendable {
     applied = try mutate { state in
       try state.open(group: group, incarnation: incarnation) {
         guard let snapshot, snapshot.info.position.index > 0 else { return nil }
-        return (snapshot.info.position.index, try state.kind.open(snapshot).reader)
+        return (snapshot.info.position.index, try kind.open(snapshot).reader)
       }
     }
     if let snapshot { try restore(snapshot) }
@@ -69,6 +70,7 @@ package final class Applier: @unchecked Sendable {
     while let entry = try reader.next() {
       let index = entry.index
       let proposer = index <= lastAwaitedIndex ? proposers.removeValue(forKey: index) : nil
+      if index == 1, entry.kind == .noop { try kind.validate(firstEntry: entry.payload) }
       do {
         try state.apply(entry, for: proposer)
       } catch {
@@ -86,7 +88,7 @@ package final class Applier: @unchecked Sendable {
     // entry.
     guard index > applied else { return }
     applied = try mutate { state in
-      let (reader, isLegacy) = try state.kind.open(snapshot)
+      let (reader, isLegacy) = try kind.open(snapshot)
       return try state.restore(from: reader, at: index, isLegacy: isLegacy)
     }
     // Fail the proposers whose entries the snapshot covers. This node did not apply those entries,
@@ -102,7 +104,7 @@ package final class Applier: @unchecked Sendable {
   package func capture(isRequested: Bool) throws -> (AppliedState, StateCapture)? {
     guard let state else { throw StateMachineUnavailable() }
     guard let capture = try state.capture(isRequested: isRequested) else { return nil }
-    let write: StateCapture = { [kind = state.kind] writer in
+    let write: StateCapture = { [kind] writer in
       try kind.writePrefix(to: &writer)
       try capture(&writer)
     }

@@ -1,4 +1,4 @@
-import LogBuffers
+package import LogBuffers
 import LogStorage
 import RaftNode
 
@@ -20,6 +20,22 @@ package enum ReplicaKind: UInt8, Sendable {
     }
   }
 
+  /// The payload of no-op entries. The first entry of a log is a no-op, so it identifies the kind
+  /// of the cluster until there is a snapshot. Logs from before format 1.2 have empty payloads.
+  package var noopPayload: Bytes { self == .inMemory ? Bytes() : [rawValue] }
+
+  /// Throws `StateError` unless a node of this kind wrote the first entry of the log.
+  func validate(firstEntry payload: Bytes) throws {
+    try validate(payload.isEmpty ? .inMemory : ReplicaKind(rawValue: payload[0]), of: "log")
+  }
+
+  private func validate(_ kind: ReplicaKind?, of source: String) throws {
+    guard kind != self else { return }
+    throw StateError(
+      description: "the \(source) was written by a \(kind?.typeName ?? "newer version"), but this "
+        + "node runs a \(typeName); check the data directory and the cluster's addresses")
+  }
+
   func writePrefix(to writer: inout StateWriter) throws {
     try writer.write(Bytes(Self.magic.array + [rawValue]))
   }
@@ -30,12 +46,8 @@ package enum ReplicaKind: UInt8, Sendable {
   func open(_ snapshot: SnapshotFile) throws -> (reader: StateReader, isLegacy: Bool) {
     var reader = StateReader(snapshot.stateReader)
     let isLegacy = try reader.read(min(8, reader.remaining)) != Self.magic
-    let kind = isLegacy ? .inMemory : ReplicaKind(rawValue: try reader.read(1)[0])
-    guard kind == self else {
-      throw StateError(
-        description: "the snapshot was written by a \(kind?.typeName ?? "newer version"), but this "
-          + "node runs a \(typeName); check the data directory and the cluster's addresses")
-    }
+    try validate(
+      isLegacy ? .inMemory : ReplicaKind(rawValue: try reader.read(1)[0]), of: "snapshot")
     return (isLegacy ? StateReader(snapshot.stateReader) : reader, isLegacy)
   }
 }

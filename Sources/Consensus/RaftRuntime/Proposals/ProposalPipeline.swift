@@ -83,7 +83,8 @@ final class ProposalPipeline: @unchecked Sendable {
   }
 
   private func propose(_ batch: ProposalQueue.ProposalBatch, context: some NodeContext) {
-    guard context.stage.isActiveMember else {
+    // Applying the first entry verifies that the log belongs to this kind of node.
+    guard context.stage.isActiveMember, context.stage.member?.node.applied != 0 else {
       return resolve(batch, .rejected(context.stage.rejection), context: context)
     }
     batching.batchProposed(batch.count, at: host.now)
