@@ -49,6 +49,34 @@ import Testing
     #expect(try cluster.read { $0.value } == outputs.all.count)
   }
 
+  /// A new leader accepts plain appends before it can check a condition.
+  @Test func plannedTransfersDoNotFailConditionalAppends() async throws {
+    let cluster = try TestCluster { ReplicatedLog(codec: .json(Int.self), configuration: $0) }
+    let done = Recorded<Void>()
+    try await cluster.run {
+      let clients = (0..<12).map { client in
+        cluster.start {
+          while done.all.isEmpty {
+            do throws(ReplicatedLogError) {
+              let log = cluster[NodeID(client % 3 + 1)]
+              try await log.append(client, ifLastIndexIs: client < 6 ? 1 : nil)
+            } catch {
+              #expect(error.code == .unexpectedIndex)
+            }
+          }
+        }
+      }
+      var leader = await cluster[1].leadership.first { $0.leader != nil }!.leader!
+      for _ in 1...10 {
+        try await cluster.sleep(for: .milliseconds(20))
+        try await cluster[leader].transferLeadership(to: leader % 3 + 1)
+        leader = leader % 3 + 1
+      }
+      done.append(())
+      for client in clients { try await client.value }
+    }
+  }
+
   @Test func leaderServiceFollowsLeadershipAndIsFenced() async throws {
     let cluster = try TestCluster { Sum.node($0) }
     let (events, leaders) = (Recorded<String>(), Recorded<ReplicatedStateMachine<Sum>.Leader>())

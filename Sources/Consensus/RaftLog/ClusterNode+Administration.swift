@@ -110,7 +110,8 @@ extension ClusterNode {
   /// Transfers leadership to another voter and waits until that voter is the leader.
   ///
   /// Call this on the leader. See the Raft dissertation, section 3.10. Requests on all nodes wait
-  /// for the new leader, and only those that are fenced by the old term fail.
+  /// for the new leader, and only those that are fenced by the old term fail. That holds if
+  /// the nodes respond within `RaftOptions.electionTimeout`.
   ///
   /// - Parameter target: The ID of the voter that should become the leader.
   /// - Throws: `notLeader` on a follower. `invalidRequest` if the target is not another voter.

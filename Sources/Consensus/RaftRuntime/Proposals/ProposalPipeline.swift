@@ -20,6 +20,9 @@ final class ProposalPipeline: @unchecked Sendable {
   private var batchTimer = TimerCoalescer()
   private var requests = PendingRequests()
   private var leaderWait: LeaderWait
+  /// The conditional batch that is in flight. Later batches wait for it, because a new leader can
+  /// accept them before it can check the condition. The batch could then not be retried in order.
+  private var conditionalBatch: RequestID?
   /// The promises that `waitForRetry` has registered. Each belongs to a task that retries a read or
   /// an administrative request when the retry timer fires.
   private var retryWaiters: [Reply<Void>] = []
@@ -55,7 +58,7 @@ final class ProposalPipeline: @unchecked Sendable {
     guard !isProposing, !isShutDown else { return }
     isProposing = true
     defer { isProposing = false }
-    while !leaderWait.isPaused {
+    while !leaderWait.isPaused, conditionalBatch == nil {
       let (countMin, deadline): (Int, Duration?)
       switch batching.wait(at: host.now) {
       case .ready: (countMin, deadline) = (1, nil)
@@ -89,6 +92,7 @@ final class ProposalPipeline: @unchecked Sendable {
     }
     batching.batchProposed(batch.count, at: host.now)
     let id = requests.register(batch, at: host.now)
+    if batch.options.expectedLastIndex != nil { conditionalBatch = id }
     context.step(.propose(id, batch.payloads, batch.options))
   }
 
@@ -101,6 +105,7 @@ final class ProposalPipeline: @unchecked Sendable {
   /// Reports the outcome of a proposal, a membership change or a leadership transfer.
   func resolve(_ id: RequestID, _ outcome: RequestOutcome, context: some NodeContext) {
     if let (batch, proposedAt) = requests.removeBatch(id) {
+      if id == conditionalBatch { conditionalBatch = nil }
       batching.batchCompleted(
         batch.count, proposedAt: proposedAt, queued: queue.count, at: host.now)
       resolve(batch, outcome, context: context)
