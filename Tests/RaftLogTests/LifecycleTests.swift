@@ -9,6 +9,11 @@ import Tracing
 
 /// Tests the lifecycle of a node with real threads, files and sockets.
 @Suite struct LifecycleTests {
+  private struct Consumer: Service {
+    let body: @Sendable () async throws -> Void
+    func run() async throws { try await body() }
+  }
+
   private let directory = TemporaryDirectory()
   private var configuration: NodeConfiguration { .forTests(directory.path) }
 
@@ -105,10 +110,6 @@ import Tracing
   /// The group shuts its services down in reverse order, so the node is still running when the
   /// consumer must end.
   @Test func gracefulShutdownEndsFollowingReadsAndLeaderServices() async throws {
-    struct Consumer: Service {
-      let body: @Sendable () async throws -> Void
-      func run() async throws { try await body() }
-    }
     let log = ReplicatedLog(configuration: configuration)
     let (received, continuation) = AsyncStream.makeStream(of: String.self)
     let consumer = Consumer {
@@ -125,6 +126,15 @@ import Tracing
     #expect(await received.first { _ in true } == "hello")
     await group.triggerGracefulShutdown()
     try await running
+  }
+
+  @Test func serviceGroupReportsTheFailureOfTheNode() async throws {
+    let node = Sum.node(.forTests(directory.path, members: [1: "192.0.2.1:7001"]))
+    let observer = Consumer { for await _ in node.leadership {} }
+    let worker = node.leaderService { _ in }
+    let group = ServiceGroup(services: [node, observer, worker], logger: configuration.logger)
+    let error = await #expect(throws: NodeError.self) { try await group.run() }
+    #expect(error?.code == .listenFailed)
   }
 
   @Test func requestsHaveSpans() async throws {

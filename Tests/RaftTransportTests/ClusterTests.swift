@@ -216,7 +216,7 @@ import Testing
     let error = await #expect(throws: ReplicatedLogError.self) {
       try await node.perform("fail")
     }
-    #expect(error?.code == .unknownOutput)
+    #expect(error?.code == .unknownOutput && error?.message.contains("CounterError") == true)
     let reason = await #expect(throws: NodeError.self) { try await nodeTask.value }
     #expect(reason?.code == .halted && reason?.message.contains("the state machine failed") == true)
   }

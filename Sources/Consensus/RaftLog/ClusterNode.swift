@@ -237,13 +237,22 @@ public class ClusterNode: Service, @unchecked Sendable {
         + "add the node to a service group")
   }
 
-  /// Replaces a `stopped` error with one that names the failure of the node, if it has failed.
+  /// Adds the failure of the node to an error that the failure may have caused.
   final func addingCause(to error: ReplicatedLogError) async -> ReplicatedLogError {
-    // Pending requests fail just before the node records its outcome.
-    guard error.code == .stopped,
-      case .failure(let cause)? = await termination.resultUnlessCancelled()
-    else { return error }
-    return .nodeFailed(cause)
+    // Pending requests fail just before the node records its outcome. A status request runs after
+    // that on the event loop, and fails only if the node has stopped.
+    if error.code == .unknownOutcome, let runtime = runtime.load() {
+      do {
+        _ = try await runtime.status()
+        return error
+      } catch {}
+    } else if error.code != .stopped {
+      return error
+    }
+    guard case .failure(let cause)? = await termination.resultUnlessCancelled() else {
+      return error
+    }
+    return error.code == .stopped ? .nodeFailed(cause) : error.adding(cause)
   }
 
   /// Appends encoded entries atomically, and returns the index of the last one once committed.

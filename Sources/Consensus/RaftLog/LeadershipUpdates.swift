@@ -24,7 +24,7 @@ public struct LeadershipUpdates: AsyncSequence, Sendable {
         let next = await node.leadershipPublisher.next(after: previous)
         // A service group reports only the service that ends first. If the node has failed, give it
         // time to throw the cause. The group then cancels this task.
-        if next == nil, case .failure? = node.outcome { try? await Task.sleep(for: .seconds(1)) }
+        if next == nil, case .failure? = node.outcome { try? await Task.sleep(for: .seconds(5)) }
         return next
       }
       previous = next ?? previous

@@ -52,7 +52,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   /// The category of the failure.
   public let code: Code
   /// A human-readable explanation, with a remedy if there is one. The wording may change.
-  public let message: String
+  public private(set) var message: String
   /// The node that is believed to be the leader, if the code is `notLeader` and a leader is known.
   public let leader: NodeID?
   /// The index of the leader's last entry, if the code is `unexpectedIndex`. That entry may not be
@@ -62,7 +62,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   public private(set) var firstIndex: LogIndex?
   /// The index of the entry concerned, if the code is `unknownOutput` or decoding failed.
   public private(set) var index: LogIndex?
-  /// The reason that the node failed, if the code is `stopped` and `run()` throws a `NodeError`.
+  /// The reason that the node failed, if it has stopped and `run()` throws a `NodeError`.
   public private(set) var nodeError: NodeError?
   /// Whether a write may have been committed despite the error, or may still be.
   public private(set) var mayHaveTakenEffect: Bool
@@ -100,6 +100,14 @@ extension ReplicatedLogError {
 
   package static func nodeFailed(_ cause: any Error) -> ReplicatedLogError {
     var error = ReplicatedLogError(.stopped, "the node has failed: \(cause)")
+    error.nodeError = cause as? NodeError
+    return error
+  }
+
+  /// Returns this error with the failure of its node added to the message.
+  package func adding(_ cause: any Error) -> ReplicatedLogError {
+    var error = self
+    error.message += "; the node has failed: \(cause)"
     error.nodeError = cause as? NodeError
     return error
   }
@@ -158,7 +166,8 @@ extension ReplicatedLogError {
       self.init(
         .notLeader,
         hint.map { "node \($0) is the leader; send the request to it" }
-          ?? "no leader is known; check that this node is a member and can reach a majority",
+          ?? "no leader is known; check that this node is a member and can reach a majority, or all "
+          + "initial members if the cluster is new",
         leader: hint)
     case .transferring(let target):
       self.init(.notLeader, "leadership is being transferred to node \(target)", leader: target)

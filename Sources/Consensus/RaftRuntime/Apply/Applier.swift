@@ -74,7 +74,7 @@ package final class Applier: @unchecked Sendable {
       do {
         try state.apply(entry, for: proposer)
       } catch {
-        proposer?.fail(.outputUnknown(at: index))
+        proposer?.fail(.outputUnknown(at: index).adding(error))
         throw StateError(description: "cannot apply entry \(index): \(error)")
       }
     }
@@ -117,7 +117,7 @@ package final class Applier: @unchecked Sendable {
     do {
       return try body(state)
     } catch {
-      state.abandonBatch()
+      state.abandonBatch(after: error)
       self.state = nil
       throw error
     }

@@ -23,7 +23,7 @@ package protocol ReplicaState: AnyObject, Sendable {
   func applyWithoutPayloads(_ stored: StoredBatch) throws -> Bool
   func finishBatch(at index: LogIndex) throws
   /// Fails the proposers of the current batch after an error. The state is not used again.
-  func abandonBatch()
+  func abandonBatch(after error: any Error)
 
   /// Passes the state machine to a reader.
   func complete(_ reader: AnyReadWaiter)
@@ -46,7 +46,7 @@ extension ReplicaState {
   { 0 }
   package func applyWithoutPayloads(_ stored: StoredBatch) -> Bool { false }
   package func finishBatch(at index: LogIndex) {}
-  package func abandonBatch() {}
+  package func abandonBatch(after error: any Error) {}
 }
 
 /// The applied index of a `ReplicaState`, and the entries that the state retains.

@@ -126,10 +126,10 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     }
   }
 
-  package func abandonBatch() {
+  package func abandonBatch(after error: any Error) {
     let abandoned = exchange(&pending, with: Pending())
     for waiter in abandoned.proposers.map(\.waiter) + abandoned.duplicates.map(\.waiter) {
-      waiter.fail(.outputUnknown(at: waiter.index))
+      waiter.fail(.outputUnknown(at: waiter.index).adding(error))
     }
   }
 
