@@ -95,6 +95,22 @@ import Testing
     }
   }
 
+  @Test func trimOfInternalEntriesDoesNotFailAReader() async throws {
+    try await cluster.run {
+      let first = try await append(1...1)[0]
+      try await cluster[1].trim(before: first)
+      #expect(try await cluster[1].entries(from: .after(0)).values() == [1])
+      let second = try await append(2...2)[0]
+      try await compact()
+      for id in cluster.nodes { try cluster.restart(id) }
+      try await cluster[1].trim(before: second)
+      #expect(second > first + 1)
+      #expect(try await cluster[2].entries(from: .after(first)).values() == [2])
+      let error = await requestError { try await cluster[2].entries(from: .index(first)).values() }
+      #expect(error?.code == .compacted)
+    }
+  }
+
   @Test(arguments: [false, true]) func laggingNodeReceivesTheRetainedRange(isNew: Bool) async throws
   {
     try await cluster.run {

@@ -69,7 +69,13 @@ struct LogCursor: Sendable {
       (page, nextIndex) = (read.entries[...], read.next)
     } catch {
       guard let firstOnDisk = error.firstIndex else { throw error }
-      let first = max(firstOnDisk, try await node.retentionState(nil, .local).startIndex)
+      let state = try await node.retentionState(nil, .local)
+      let first = max(firstOnDisk, state.startIndex)
+      if index > state.lastTrimmedIndex, first == state.startIndex {
+        // Only internal entries were deleted.
+        nextIndex = first
+        return
+      }
       guard start == .earliest, !hasDelivered else { throw .compacted(index, firstIndex: first) }
       try await resolveStart()
       nextIndex = max(first, nextIndex ?? 0)
@@ -84,8 +90,10 @@ struct LogCursor: Sendable {
       case .latest: state.lastIndex + 1
       case .index(let index): max(index, 1)
       }
-    guard index >= state.startIndex else { throw .compacted(index, firstIndex: state.startIndex) }
-    nextIndex = index
+    guard index > state.lastTrimmedIndex else {
+      throw .compacted(index, firstIndex: state.startIndex)
+    }
+    nextIndex = max(index, state.startIndex)
     if !isFollowing { lastIndex = state.lastIndex }
   }
 }

@@ -13,7 +13,7 @@ package final class LogReplica: ReplicaState, @unchecked Sendable {
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
     switch entry.kind {
-    case .data: state.lastIndex = entry.index
+    case .data: state.append(entry.index...entry.index)
     case .retention: state.apply(try RetentionCommand(decoding: entry.payload), at: entry.index)
     default: break
     }
@@ -22,7 +22,7 @@ package final class LogReplica: ReplicaState, @unchecked Sendable {
 
   package func applyWithoutPayloads(_ stored: StoredBatch) throws -> Bool {
     guard try stored.batch.rows().allSatisfy({ $0.kind == .data }) else { return false }
-    state.lastIndex = stored.indices.upperBound
+    state.append(max(stored.indices.lowerBound, state.lastIndex + 1)...stored.indices.upperBound)
     return true
   }
 

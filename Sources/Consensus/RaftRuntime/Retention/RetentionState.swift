@@ -15,14 +15,20 @@ package struct RetentionState: Hashable, Sendable {
 
   private static let timestampsPerAge: UInt64 = 64
   private static let timestampsMax = 256
+  private static let gapsMax = 1024
 
   /// The first index of the retained range, which may be that of an internal entry.
   package private(set) var startIndex: LogIndex = 1
   /// The index of the last application entry, even if it has been trimmed.
-  package var lastIndex: LogIndex = 0
+  package private(set) var lastIndex: LogIndex = 0
+  /// No application entry after this index has been trimmed. It is less than `startIndex`.
+  package private(set) var lastTrimmedIndex: LogIndex = 0
   private var policyIndex: LogIndex = 0
   /// The limits, as in `RetentionCommand.policy`.
   private var (bytes, age): (UInt64, UInt64) = (0, 0)
+  /// The oldest runs of internal entries in the retained range. If a trim ends in a run that did
+  /// not fit, `lastTrimmedIndex` is too high, which only fails a read that could have succeeded.
+  private var gaps: [Range<LogIndex>] = []
   private var timestamps: [Timestamp] = []
 
   package init() {}
@@ -34,11 +40,23 @@ package struct RetentionState: Hashable, Sendable {
       bytes: bytes > 0 ? Int(clamping: bytes) : nil, age: age > 0 ? .milliseconds(age) : nil)
   }
 
+  /// Records application entries that follow all earlier ones.
+  package mutating func append(_ indices: ClosedRange<LogIndex>) {
+    if indices.lowerBound > lastIndex + 1, gaps.count < Self.gapsMax {
+      gaps.append(lastIndex + 1..<indices.lowerBound)
+    }
+    lastIndex = indices.upperBound
+  }
+
   package mutating func apply(_ command: RetentionCommand, at entryIndex: LogIndex) {
     switch command {
     case .trim(let index, let policy):
       guard policy == 0 || policy == policyIndex else { return }
-      startIndex = max(startIndex, min(index, lastIndex + 1))
+      let start = min(index, lastIndex + 1)
+      guard start > startIndex else { return }
+      startIndex = start
+      lastTrimmedIndex = (gaps.first { $0.contains(start - 1) }?.lowerBound ?? start) - 1
+      gaps.removeAll { $0.upperBound <= start }
       timestamps.removeAll { [startIndex] in $0.index < startIndex }
     case .policy(let bytes, let age): (self.bytes, self.age, policyIndex) = (bytes, age, entryIndex)
     case .timestamp(let index, let time):
@@ -81,10 +99,15 @@ package struct RetentionState: Hashable, Sendable {
     return commands
   }
 
-  /// The stored properties in the order of their declaration, as a sequence of u64.
+  /// The stored properties in the order of their declaration, as a sequence of u64. The gaps are
+  /// preceded by their count.
   package var encoded: Bytes {
-    var writer = ByteWriter(capacity: 40 + 16 * timestamps.count)
-    for value in [startIndex, lastIndex, policyIndex, bytes, age] { writer.u64(value) }
+    var writer = ByteWriter(capacity: 56 + 16 * (gaps.count + timestamps.count))
+    for value in [startIndex, lastIndex, lastTrimmedIndex, policyIndex, bytes, age] {
+      writer.u64(value)
+    }
+    writer.u64(UInt64(gaps.count))
+    for value in gaps.flatMap({ [$0.lowerBound, $0.upperBound] }) { writer.u64(value) }
     for value in timestamps.flatMap({ [$0.index, $0.time] }) { writer.u64(value) }
     return writer.finish()
   }
@@ -92,7 +115,15 @@ package struct RetentionState: Hashable, Sendable {
   package init(decoding encoded: Bytes) throws(FormatError) {
     var reader = ByteReader(encoded.span)
     (startIndex, lastIndex) = (try reader.counter(), try reader.counter())
+    lastTrimmedIndex = try reader.counter()
     (policyIndex, bytes, age) = (try reader.counter(), try reader.u64(), try reader.u64())
+    for _ in 0..<(try reader.counter()) {
+      let (first, end) = (try reader.counter(), try reader.counter())
+      guard 0 < first, first < end else {
+        throw FormatError(.inconsistent, "invalid range of internal entries \(first)-\(end)")
+      }
+      gaps.append(first..<end)
+    }
     while reader.remaining > 0 {
       timestamps.append(Timestamp(index: try reader.counter(), time: try reader.u64()))
     }
