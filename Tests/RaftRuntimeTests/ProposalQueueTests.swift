@@ -23,6 +23,12 @@ import Testing
     if case .batch(let batch) = queue.dequeue() { batch } else { nil }
   }
 
+  @Test func limitCountsTheOverheadOfSmallProposals() {
+    let payloads: [Bytes] = [[1]]
+    for _ in 0..<250_000 { _ = queue.add(ProposalQueue.Item(payloads: payloads) { _ in }) }
+    #expect((100_000..<250_000).contains(queue.count))
+  }
+
   @Test func eachProposalReceivesItsOwnPosition() {
     #expect(add("a", count: 2) && !add("b") && !add("c", count: 3), "expected only one wake-up")
     queue.rearm()

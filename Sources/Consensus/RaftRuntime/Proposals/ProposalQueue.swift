@@ -152,6 +152,8 @@ package final class ProposalQueue: Sendable {
   /// The maximum size of the queue in bytes. A proposal that would exceed it is rejected as
   /// `overloaded`, unless the queue is empty.
   private static let bytesMax = 64 << 20
+  /// The memory that a proposal occupies in addition to its payloads, mainly for its callback.
+  private static let overheadBytes = 320
   /// The size in bytes up to which proposals are merged into one batch. Beyond this size, sharing a
   /// sync gains little. A single larger proposal forms a batch of its own.
   private static let batchBytesMax = 1 << 20
@@ -168,8 +170,9 @@ package final class ProposalQueue: Sendable {
     var item = Optional(item)
     let (rejection, needsWakeup) = queue.withLock { queue -> (RejectionReason?, Bool) in
       if let reason = queue.haltReason { return (.halted(reason), false) }
-      if queue.bytes > 0, queue.bytes + bytes > Self.bytesMax {
-        return (.overloaded(waiting: queue.bytes, limit: Self.bytesMax, unit: .bytes), false)
+      let pending = queue.bytes + queue.count * Self.overheadBytes
+      if pending > 0, pending + bytes > Self.bytesMax {
+        return (.overloaded(waiting: pending, limit: Self.bytesMax, unit: .bytes), false)
       }
       queue.add(item.take()!, metrics)
       let needsWakeup =
