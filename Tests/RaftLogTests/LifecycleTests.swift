@@ -100,9 +100,18 @@ import Tracing
     #expect(error?.code == .invalidOptions && error?.message.contains(message) == true)
   }
 
-  @Test func invalidElectionTimeoutIsRejected() async {
+  @Test func longestScrubCycleIsAccepted() async throws {
     var configuration = configuration
-    configuration.options.raft.electionTimeout = .milliseconds(50)
+    configuration.options.scrubCycle = .seconds(Int64.max)
+    let node = Sum.node(configuration)
+    #expect(try await node.withRunning { try await node.perform(1) } == 1)
+  }
+
+  @Test(arguments: [Duration.milliseconds(50), .seconds(Int64.max)])
+  func invalidElectionTimeoutIsRejected(_ timeout: Duration) async {
+    var configuration = configuration
+    configuration.options.raft.electionTimeout = timeout
+    configuration.options.raft.electionTimeoutMax = timeout
     let error = await #expect(throws: NodeError.self) { try await Sum.node(configuration).run() }
     #expect(error?.code == .invalidOptions)
   }

@@ -103,7 +103,7 @@ package final class SimulatedHost: NodeHost {
   }
 
   package func execute(at time: Duration, _ work: @escaping @Sendable () -> Void) {
-    let (seconds, attoseconds) = time.components
+    let (seconds, attoseconds) = time.simulated.components
     // Round up. A timer that fired early would be rescheduled forever without the clock advancing.
     let nanoseconds = (attoseconds + 999_999_999) / 1_000_000_000
     world.schedule(

@@ -108,6 +108,9 @@ public struct RaftOptions: Hashable, Sendable {
         "the maximum election timeout (\(electionTimeoutMax)) must be at least the election "
           + "timeout (\(electionTimeout))")
     }
+    if electionTimeoutMax > .seconds(365 * 86_400) {
+      throw outOfRange("electionTimeoutMax", "at most one year")
+    }
     if let clockDriftMax {
       if clockDriftMax < 0 { throw outOfRange("clockDriftMax", "at least 0") }
       guard checkQuorum else {

@@ -102,7 +102,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   }
 
   package func execute(at time: Duration, _ work: @escaping @Sendable () -> Void) {
-    let (seconds, attoseconds) = max(time - now, .zero).components
+    let (seconds, attoseconds) = min(max(time - now, .zero), .seconds(Int32.max)).components
     let deadline =
       NIODeadline.now() + .nanoseconds(seconds * 1_000_000_000 + attoseconds / 1_000_000_000)
     if let shared {
