@@ -53,8 +53,8 @@ public class ClusterNode: Service, @unchecked Sendable {
 
   /// Runs the node until `stop()` is called, its service group shuts down or the task is cancelled.
   ///
-  /// A node runs only once. When this method returns, the node has released its threads, its port
-  /// and its data directory.
+  /// A node runs only once. When this method returns, the node has released its threads, its port,
+  /// its log files and the lock on its data directory.
   ///
   /// - Throws: `LogError` if the data directory is locked or cannot be opened, or `NodeError` for
   ///   any other fatal error.
@@ -169,7 +169,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   /// Waits until the node has stopped, and throws the reason if it has failed.
   private func releaseResources() async throws {
     let result = await termination.result()
-    await runtime.load()?.host.shutdown()
+    await runtime.load()?.shutdown()
     lifecycle.withLock { $0.lock.take()?.release() }
     try result.get()
   }

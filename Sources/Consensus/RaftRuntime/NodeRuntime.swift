@@ -45,6 +45,12 @@ package final class NodeRuntime: Sendable {
   /// Begins a graceful shutdown.
   package func stop() { host.execute { [loop] in loop.stop() } }
 
+  /// Releases the threads and files of a node that has stopped.
+  package func shutdown() async {
+    await host.shutdown()
+    loop.io.closeFiles()
+  }
+
   /// Fails all pending requests after a simulated crash. The caller must ensure that no work is
   /// running on the host's event loop or lanes.
   package func abandon() {

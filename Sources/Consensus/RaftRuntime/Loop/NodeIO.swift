@@ -51,6 +51,12 @@ final class NodeIO: Sendable {
     diskLanes[NodeLane.capture.rawValue].cancelSnapshotWrites()
   }
 
+  /// Closes the files of all lanes. Call this only after the host has shut down.
+  func closeFiles() {
+    for lane in diskLanes { lane.closeFiles() }
+    for cache in [applyBatchCache, readerBatchCache] { cache.clear() }
+  }
+
   // MARK: Effects
 
   func execute(_ job: DiskJob, on lane: NodeLane, context: some NodeContext) {

@@ -23,7 +23,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   private let options: ReplicatedLogOptions
   private let host: any NodeHost
   private let applier: Applier
-  private let io: NodeIO
+  let io: NodeIO
   private let peers: PeerManager
   private let reporter: NodeReporter
   private let leadership: LeadershipPublisher
