@@ -1,3 +1,4 @@
+import Foundation
 import GRDB
 import JobStore
 import RaftLogTesting
@@ -15,6 +16,26 @@ final class SimulationTests: Sendable {
     try cluster.perform(.reserve(until: .distantFuture))
     cluster.cutPower(of: try cluster.leader())
     #expect(try cluster.read { $0.available } == 0)
+  }
+
+  @Test func reservationExpiresInSimulatedTime() throws {
+    let cluster = try TestCluster { configuration in
+      ReplicatedStateMachine(Inventory(), codec: .json, configuration: configuration)
+    }
+    let start = Date(timeIntervalSince1970: 0)
+    try cluster.perform(.restock(count: 1))
+    try cluster.perform(.reserve(until: start + 5))
+    for id in cluster.nodes {
+      let expiry = cluster[id].leaderService { leader in
+        while true {
+          try await leader.perform(.expire(now: start + cluster.now / .seconds(1)))
+          try await cluster.sleep(for: .seconds(1))
+        }
+      }
+      cluster.start { try await expiry.run() }
+    }
+    cluster.advance(by: .seconds(7))
+    #expect(try cluster.read { $0.available } == 1)
   }
 
   @Test(arguments: [1, 2] as [UInt64])
