@@ -256,10 +256,18 @@ public class ClusterNode: Service, @unchecked Sendable {
   }
 
   /// Appends encoded entries atomically, and returns the index of the last one once committed.
-  package final func append(payloads: [Bytes], options: ProposalOptions)
+  @inline(__always) package final func append(payloads: [Bytes], options: ProposalOptions)
     async throws(ReplicatedLogError) -> LogIndex
   {
-    try await request("append") { (runtime) throws(ReplicatedLogError) in
+    // The common case bypasses `request`, whose closure costs several percent of the throughput.
+    if tracer == nil, !Task.isCancelled, let runtime = runtime.load() {
+      do {
+        return try await runtime.enqueue(payloads, options: options).sharedValue().index
+      } catch {
+        throw await addingCause(to: error)
+      }
+    }
+    return try await request("append") { (runtime) throws(ReplicatedLogError) in
       try await runtime.enqueue(payloads, options: options).sharedValue().index
     }
   }

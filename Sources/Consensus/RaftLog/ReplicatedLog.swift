@@ -46,7 +46,7 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   /// - Throws: `unknownOutcome` if the node cannot determine whether the entry was committed.
   ///   `notLeader`, `overloaded`, `unexpectedIndex`, `fenced`, `tooLarge`, `codec` or `storage` if
   ///   it was rejected.
-  @discardableResult
+  @discardableResult @_specialize(where Value == Bytes)
   public func append(
     _ value: Value, ifLastIndexIs lastIndex: LogIndex? = nil, fence: Term? = nil
   ) async throws(ReplicatedLogError) -> LogIndex {

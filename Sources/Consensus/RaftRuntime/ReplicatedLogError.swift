@@ -49,34 +49,58 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     public static let cancelled = Code(description: "cancelled")
   }
 
+  private struct Fields: Hashable {
+    var code: Code
+    var message: String
+    var leader: NodeID?
+    var index, firstIndex, lastIndex: LogIndex?
+    var nodeError: NodeError?
+    var mayHaveTakenEffect = false
+    var isDuringTransfer = false
+    var isOutputEvicted = false
+  }
+
+  /// Boxes the fields, because every request's result and stack frames have space for an error.
+  private indirect enum Storage: Hashable { case boxed(Fields) }
+
+  private var storage: Storage
+  private var fields: Fields {
+    get {
+      switch storage {
+      case .boxed(let fields): fields
+      }
+    }
+    set { storage = .boxed(newValue) }
+  }
+
   /// The category of the failure.
-  public let code: Code
+  public var code: Code { fields.code }
   /// A human-readable explanation, with a remedy if there is one. The wording may change.
-  public private(set) var message: String
+  public var message: String { fields.message }
   /// The node that is believed to be the leader, if the code is `notLeader` and a leader is known.
-  public let leader: NodeID?
+  public var leader: NodeID? { fields.leader }
   /// The index of the leader's last entry, if the code is `unexpectedIndex`. That entry may not be
   /// committed yet.
-  public private(set) var lastIndex: LogIndex?
+  public var lastIndex: LogIndex? { fields.lastIndex }
   /// The index from which entries can still be read, if the code is `compacted`.
-  public private(set) var firstIndex: LogIndex?
+  public var firstIndex: LogIndex? { fields.firstIndex }
   /// The index of the entry concerned, if the code is `unknownOutput` or decoding failed.
-  public private(set) var index: LogIndex?
+  public var index: LogIndex? { fields.index }
   /// The reason that the node failed, if it has stopped and `run()` throws a `NodeError`.
-  public private(set) var nodeError: NodeError?
+  public var nodeError: NodeError? { fields.nodeError }
   /// Whether a write may have been committed despite the error, or may still be.
-  public private(set) var mayHaveTakenEffect: Bool
+  public var mayHaveTakenEffect: Bool { fields.mayHaveTakenEffect }
   /// True if `leader` is the target of a leadership transfer that may still fail.
-  private(set) var isDuringTransfer = false
+  var isDuringTransfer: Bool { fields.isDuringTransfer }
   /// True if the code is `unknownOutput` and a retry with the same idempotency key cannot help.
-  package private(set) var isOutputEvicted = false
+  package var isOutputEvicted: Bool { fields.isOutputEvicted }
 
   package init(_ code: Code, _ message: String, leader: NodeID? = nil, index: LogIndex? = nil) {
-    self.code = code
-    self.message = message
-    self.leader = leader
-    self.index = index
-    mayHaveTakenEffect = code == .unknownOutcome || code == .unknownOutput || code == .cancelled
+    let isUncertain = code == .unknownOutcome || code == .unknownOutput || code == .cancelled
+    storage = .boxed(
+      Fields(
+        code: code, message: message, leader: leader, index: index, mayHaveTakenEffect: isUncertain)
+    )
   }
 
   /// The same text as `message`.
@@ -94,21 +118,21 @@ extension ReplicatedLogError {
 
   package static var cancelledBeforeStart: ReplicatedLogError {
     var error = ReplicatedLogError(.cancelled, "the task was cancelled; the request had no effect")
-    error.mayHaveTakenEffect = false
+    error.fields.mayHaveTakenEffect = false
     return error
   }
 
   package static func nodeFailed(_ cause: any Error) -> ReplicatedLogError {
     var error = ReplicatedLogError(.stopped, "the node has failed: \(cause)")
-    error.nodeError = cause as? NodeError
+    error.fields.nodeError = cause as? NodeError
     return error
   }
 
   /// Returns this error with the failure of its node added to the message.
   package func adding(_ cause: any Error) -> ReplicatedLogError {
     var error = self
-    error.message += "; the node has failed: \(cause)"
-    error.nodeError = cause as? NodeError
+    error.fields.message += "; the node has failed: \(cause)"
+    error.fields.nodeError = cause as? NodeError
     return error
   }
 
@@ -120,7 +144,7 @@ extension ReplicatedLogError {
   package static func compacted(_ index: LogIndex, firstIndex: LogIndex) -> ReplicatedLogError {
     var error = ReplicatedLogError(
       .compacted, "entry \(index) is no longer retained; read from index \(firstIndex) or later")
-    error.firstIndex = firstIndex
+    error.fields.firstIndex = firstIndex
     return error
   }
 
@@ -129,7 +153,7 @@ extension ReplicatedLogError {
       .unknownOutput,
       "a command with this idempotency key was applied at index \(index), and its output is not "
         + "cached; the command was not applied again", index: index)
-    error.isOutputEvicted = true
+    error.fields.isOutputEvicted = true
     return error
   }
 
@@ -171,7 +195,7 @@ extension ReplicatedLogError {
         leader: hint)
     case .transferring(let target):
       self.init(.notLeader, "leadership is being transferred to node \(target)", leader: target)
-      isDuringTransfer = true
+      fields.isDuringTransfer = true
     case .leaderNotReady:
       self.init(.notLeader, "the leader has not committed an entry in its term yet; retry later")
     case .timedOut: self.init(.notLeader, "the read timed out before leadership was confirmed")
@@ -185,7 +209,7 @@ extension ReplicatedLogError {
       self.init(
         .unexpectedIndex,
         "the last entry has index \(last), not the expected index; nothing was appended")
-      lastIndex = last
+      fields.lastIndex = last
     case .tooLarge(let bytes, let limit):
       self.init(.tooLarge, "entry or append too large: \(bytes) bytes (limit \(limit))")
     case .tooManyEntries(let entries, let limit):

@@ -66,7 +66,8 @@ package final class ProposalQueue: Sendable {
     /// per batch, so conditional proposals are never merged.
     fileprivate mutating func addIfFits(_ item: inout Item?) {
       guard let new = item.take() else { return }
-      if new.options == options, options.expectedLastIndex == nil,
+      if new.options.fence == options.fence, new.options.kind.rawValue == options.kind.rawValue,
+        new.options.expectedLastIndex == nil, options.expectedLastIndex == nil,
         bytes + new.bytes <= ProposalQueue.batchBytesMax,
         payloads.count + new.payloads.count <= Layout.batchEntriesMax
       {
