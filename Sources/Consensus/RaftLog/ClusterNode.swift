@@ -219,7 +219,7 @@ public class ClusterNode: Service, @unchecked Sendable {
     "the state machine cannot wait for its own node, because the node is waiting for the state "
       + "machine; make the request from a leader service")
 
-  /// Waits for `run()`. A service group starts its services concurrently, so a request may be first.
+  /// Waits for `run()`. A service group starts its services concurrently, in any order.
   private func waitUntilRunning() async throws(ReplicatedLogError) -> NodeRuntime {
     let timeout = configuration.clampedTimeout
     await withTaskGroup { [preparation] group in

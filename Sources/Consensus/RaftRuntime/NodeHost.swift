@@ -39,7 +39,7 @@ package protocol NodeHost: AnyObject, Sendable {
   /// - Returns: False if the host has shut down, in which case the work never runs.
   @discardableResult
   func execute(_ work: @escaping @Sendable () -> Void) -> Bool
-  /// Schedules work to run on the event loop when `now` reaches `time`. Call this on the event loop.
+  /// Schedules work on the event loop for when `now` reaches `time`. Call this on the event loop.
   func execute(at time: Duration, _ work: @escaping @Sendable () -> Void)
   /// Submits work to a lane.
   ///

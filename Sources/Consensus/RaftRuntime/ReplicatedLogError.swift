@@ -190,8 +190,8 @@ extension ReplicatedLogError {
       self.init(
         .notLeader,
         hint.map { "node \($0) is the leader; send the request to it" }
-          ?? "no leader is known; check that this node is a member and can reach a majority, or all "
-          + "initial members if the cluster is new",
+          ?? "no leader is known; check that this node is a member and can reach a majority, or "
+          + "all initial members if the cluster is new",
         leader: hint)
     case .transferring(let target):
       self.init(.notLeader, "leadership is being transferred to node \(target)", leader: target)

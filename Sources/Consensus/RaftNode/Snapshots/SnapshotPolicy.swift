@@ -129,7 +129,7 @@ struct SnapshotSchedule {
   ///     entries that it has applied since that snapshot. The total includes unapplied entries, so
   ///     it could trigger a snapshot early in the replay, which would cover few of the entries.
   ///   - lastSnapshotBytes: The size of the last snapshot.
-  ///   - reclaimsSpace: Whether a snapshot is needed to delete segments that are no longer retained.
+  ///   - reclaimsSpace: Whether a snapshot is needed to delete released segments.
   ///   - now: The current monotonic time.
   mutating func isDue(
     entries: UInt64, bytes: Int? = nil, lastSnapshotBytes: Int, reclaimsSpace: Bool,

@@ -41,7 +41,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private var pending = Pending()
   private let transaction = Mutex<Transaction?>(nil)
   /// The number of transactions whose checkpoints are still to be read back. This detects a state
-  /// machine that does not insert or does not replace them, before a restart applies commands twice.
+  /// machine that fails to insert or replace them, before a restart applies commands twice.
   private var unverifiedTransactions = 0
 
   package init(

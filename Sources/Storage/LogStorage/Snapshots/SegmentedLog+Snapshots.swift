@@ -26,7 +26,7 @@ extension SegmentedLog {
   /// `trim(before:)` to delete those entries sooner.
   ///
   /// Appends and reads continue during a save. Saves run one at a time, and a save has no effect if
-  /// a snapshot with a higher index exists. After an error, the log has the old or the new snapshot.
+  /// a snapshot with a higher index exists. After an error, the log has the old or new snapshot.
   ///
   /// - Parameters:
   ///   - index: The index of the last entry that the state includes, or 0 for none.
