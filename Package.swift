@@ -120,7 +120,7 @@ let package = Package(
     cModule("Tools/CLogProbe"),
     module("Tools/RaftLogToolSupport", "LogRecovery", arguments),
     module("Tools/RaftClusterTools", "RaftLogToolSupport", "RaftTransport", "RESPCodec"),
-    module("Tools/LogInspection", "RaftLogToolSupport", "RaftNode", "RESPKeyspace"),
+    module("Tools/LogInspection", "RaftLogToolSupport", "RaftRuntime", "RESPKeyspace"),
     program("Tools/walinspect", "LogInspection"),
     program("Tools/raftlog-sim", "RuntimeSimulation", "RaftLogToolSupport"),
     program(

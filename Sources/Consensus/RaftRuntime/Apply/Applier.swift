@@ -33,7 +33,7 @@ package final class Applier: @unchecked Sendable {
     applied = try mutate { state in
       try state.open(group: group, incarnation: incarnation) {
         guard let snapshot, snapshot.info.position.index > 0 else { return nil }
-        return (snapshot.info.position.index, try kind.open(snapshot).reader)
+        return (snapshot.info.position.index, try kind.open(snapshot.stateReader).reader)
       }
     }
     if let snapshot { try restore(snapshot) }
@@ -88,7 +88,7 @@ package final class Applier: @unchecked Sendable {
     // entry.
     guard index > applied else { return }
     applied = try mutate { state in
-      let (reader, isLegacy) = try kind.open(snapshot)
+      let (reader, isLegacy) = try kind.open(snapshot.stateReader)
       return try state.restore(from: reader, at: index, isLegacy: isLegacy)
     }
     // Fail the proposers whose entries the snapshot covers. This node did not apply those entries,

@@ -1,6 +1,6 @@
 package import LogBuffers
-import LogStorage
-import RaftNode
+package import LogRecovery
+package import LogStorage
 
 /// The type of a `ReplicaState`, which determines the format of the state in its snapshots.
 ///
@@ -43,11 +43,11 @@ package enum ReplicaKind: UInt8, Sendable {
   /// Returns a reader that is positioned after the prefix. A legacy snapshot has no prefix.
   ///
   /// - Throws: `StateError` if the snapshot contains another kind of state.
-  func open(_ snapshot: SnapshotFile) throws -> (reader: StateReader, isLegacy: Bool) {
-    var reader = StateReader(snapshot.stateReader)
+  package func open(_ state: SnapshotStateReader) throws -> (reader: StateReader, isLegacy: Bool) {
+    var reader = StateReader(state)
     let isLegacy = try reader.read(min(8, reader.remaining)) != Self.magic
     try validate(
       isLegacy ? .inMemory : ReplicaKind(rawValue: try reader.read(1)[0]), of: "snapshot")
-    return (isLegacy ? StateReader(snapshot.stateReader) : reader, isLegacy)
+    return (isLegacy ? StateReader(state) : reader, isLegacy)
   }
 }

@@ -2,10 +2,12 @@ import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
+import LogStorage
 import RESPKeyspace
 import Raft
 import RaftLogToolSupport
 import RaftNode
+import RaftRuntime
 
 /// The members and the state in a valid snapshot.
 struct SnapshotSummary {
@@ -27,36 +29,25 @@ struct SnapshotSummary {
     keyspace = stateBytes > 0 && configuration != nil ? try Self.keyspace(in: content) : nil
   }
 
-  /// Decodes the length-prefixed records that `StateWriter` writes. A snapshot does not name its
-  /// state machine, so the state counts as a keyspace if every record decodes.
+  /// Decodes the records of a state machine in memory. A snapshot does not name its state machine,
+  /// so the state counts as a keyspace if every record decodes.
   private static func keyspace(in content: SnapshotContent) throws -> KeyspaceSummary? {
-    var state = content.state
-    var buffer = Bytes()
-    func read(_ count: Int) throws -> Bytes? {
-      guard count - buffer.count <= state.remaining else { return nil }
-      if buffer.count < count {
-        var writer = ByteWriter(capacity: SnapshotEncoder.blockBytes)
-        writer.bytes(buffer.span)
-        while writer.count < count {
-          guard let block = try state.next() else { return nil }
-          writer.bytes(block.span)
-        }
-        buffer = writer.finish()
+    do {
+      let (reader, isLegacy) = try ReplicaKind.inMemory.open(content.state)
+      var state = reader
+      // Skip the idempotency keys, which end with an empty record.
+      while !isLegacy, let key = try state.readRecord(), !key.isEmpty {}
+      let progress = ProgressLine("counting keys")
+      let total = state.remaining
+      var summary = KeyspaceSummary()
+      while let record = try state.readRecord() {
+        do { try summary.add(record) } catch { return nil }
+        progress.show(total - state.remaining, of: total)
       }
-      defer { buffer = buffer[count..<buffer.count] }
-      return buffer[0..<count]
+      return summary
+    } catch is StateError {
+      return nil
     }
-    let progress = ProgressLine("counting keys")
-    let total = state.remaining
-    var summary = KeyspaceSummary()
-    while state.remaining > 0 || !buffer.isEmpty {
-      guard let prefix = try read(4) else { return nil }
-      var reader = ByteReader(prefix.span)
-      guard let record = try read(Int(try reader.u32())) else { return nil }
-      do { try summary.add(record) } catch { return nil }
-      progress.show(total - state.remaining, of: total)
-    }
-    return summary
   }
 
   /// The streams, longest first.
