@@ -72,7 +72,11 @@ package final class StandaloneSnapshots: Sendable {
   /// Removes the file of an interrupted save. If a repair has left the log shorter than its
   /// snapshot, this method also resets the log, so that new entries never reuse covered indices.
   func recover() throws(LogError) {
-    remove(SnapshotWriter.temporaryFileName)
+    do throws(StorageError) {
+      try directory.remove(SnapshotWriter.temporaryFileName)
+    } catch {
+      guard error.isNotFound else { throw LogError(error) }
+    }
     guard let newest, newest.index > driver.state.withLock({ $0.engine.lastIndex }) else { return }
     reporter.report(resetTo: newest)
     try driver.performBlocking { engine throws(LogError) in
