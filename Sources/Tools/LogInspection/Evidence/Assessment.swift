@@ -65,8 +65,21 @@ struct Assessment {
     guard try directory.isLocked() || StableScan.hasChanged(inspection.evidence, directory) else {
       return true
     }
+    try requireReadableMetadata()
     (refusal, recovery, snapshotFindings) = (nil, nil, [])
     return false
+  }
+
+  /// Throws if a manifest or vote file has become unreadable, which would look like a change by a
+  /// writer and hide the error.
+  private func requireReadableMetadata() throws(StorageError) {
+    let (directory, evidence) = (inspection.directory, inspection.evidence)
+    for (name, copy) in zip(ManifestHeader.names, evidence.manifests) where copy.failure == nil {
+      if let failure = try ManifestCopy.read(name, in: directory).failure { throw failure.error }
+    }
+    for (name, copy) in zip(VoteFile.names, evidence.votes) where copy.failure == nil {
+      if let failure = try VoteCopy.read(name, in: directory).failure { throw failure.error }
+    }
   }
 
   /// Whether the log opens or the node starts. While a writer is running, this is an estimate from
