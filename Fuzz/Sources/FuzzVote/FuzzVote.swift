@@ -16,7 +16,8 @@
 //   cannot vote twice in one term. The files conflict if they have the same generation but
 //   different contents.
 // - The log opens, unless a vote file has a newer format, a vote file belongs to a cluster member,
-//   or the files conflict and the term is too high to advance.
+//   a vote file references a missing manifest edit, or the files conflict and the term is too high
+//   to advance.
 
 import FuzzSupport
 import LogBuffers
@@ -175,8 +176,14 @@ private struct VoteCheck {
       // Recovery resolves a conflict by advancing the term, which is impossible at the maximum.
       let isTermExhausted =
         Self.hasConflict(validFiles) && validFiles.contains { $0.state.term == Layout.indexMax }
+      // A vote file that references a later manifest edit proves that the manifest is outdated.
+      let lastEdit = (try? DirectoryEvidence.collect(disk))?.manifest?.lastEditNumber ?? .max
+      let isManifestOutdated =
+        copies.contains { $0.file?.manifestEdit ?? 0 > lastEdit }
+        && error.findings.contains { $0.verdict == .corruptManifest }
       expect(
-        hasNewerFormat && error.code == .unsupported || isClusterMember && error.code == .foreign
+        isManifestOutdated || hasNewerFormat && error.code == .unsupported
+          || isClusterMember && error.code == .foreign
           || isTermExhausted && error.code == .corrupt,
         "vote files prevented the log from opening: \(error)")
       return nil
