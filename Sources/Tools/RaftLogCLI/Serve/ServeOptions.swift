@@ -1,0 +1,131 @@
+import ArgumentParser
+
+/// The unparsed options of `raftlog serve`. `ServeSettings` validates them after merging in the
+/// environment and the configuration file.
+struct ServeOptions: ParsableArguments {
+  @Option(help: "This node's ID, a positive integer. Required.")
+  var id: String?
+
+  @Option(help: .init("This node's data directory. Required.", valueName: "directory"))
+  var data: String?
+
+  @Option(
+    help: .init(
+      "The IDs and peer addresses of all nodes, including this node. Required.",
+      valueName: "id=host:port,..."))
+  var peers: String?
+
+  @Option(
+    help: .init(
+      """
+      Join an existing cluster through the peer address of one or more members. List only this \
+      node in --peers, then run `raftlog members add`.
+      """, valueName: "host:port,..."))
+  var join: String?
+
+  @Option(help: .init("Serve Redis clients on this address.", valueName: "host:port"))
+  var client: String?
+
+  @Option(
+    help: .init(
+      "How long a command waits for a leader before it fails with CLUSTERDOWN. (default: 3s)",
+      valueName: "duration"))
+  var leaderTimeout: String?
+
+  @Option(
+    help: .init(
+      """
+      The maximum size of the log on disk, such as 256MB, excluding snapshots. While the leader's \
+      log is full, writes that it has already accepted wait, and new writes fail with MISCONF \
+      after --leader-timeout. (default: no limit)
+      """, valueName: "size"))
+  var logMax: String?
+
+  @Option(
+    help: .init(
+      """
+      Take a snapshot when the log has grown by this size or by the size of the last snapshot, \
+      whichever is larger. Use `off` to disable. (default: 64MiB)
+      """, valueName: "size"))
+  var snapshotEvery: String?
+
+  @Option(
+    help: .init(
+      "Also take a snapshot after this number of entries, such as 1000000.", valueName: "count"))
+  var snapshotEntries: String?
+
+  @Option(
+    help: .init(
+      """
+      The number of entries that compaction retains for lagging followers, subject to a size \
+      limit. More may remain, because the log also keeps the entries after the previous \
+      snapshot, which is the fallback if the newest is corrupt. A follower that needs compacted \
+      entries receives a snapshot. (default: 10000)
+      """, valueName: "count"))
+  var keepEntries: String?
+
+  @Option(
+    help: .init(
+      """
+      How often to check the log and the snapshots for corruption. Use `off` \
+      to disable. (default: 24h)
+      """, valueName: "duration"))
+  var scrubEvery: String?
+
+  @Option(
+    help: .init(
+      """
+      Enable lease reads, which the leader serves without contacting a quorum. The value, such as \
+      1%, is the maximum difference between the clock rates of any two nodes. Greater drift can \
+      cause stale reads. Use the same value on all nodes. (default: no lease reads)
+      """, valueName: "percent"))
+  var clockDrift: String?
+
+  @Option(
+    help: .init(
+      "Serve Prometheus metrics, health checks and a status page over HTTP on this address.",
+      valueName: "host:port"))
+  var metrics: String?
+
+  @Option(
+    help: .init(
+      """
+      Require clients to authenticate with this password. Other users can see command lines, so \
+      prefer the --config file.
+      """, valueName: "password"))
+  var requirepass: String?
+
+  @Option(
+    help: .init(
+      "This node's certificate (PEM). Enables TLS for peers and clients.", valueName: "file"))
+  var tlsCert: String?
+
+  @Option(help: .init("The private key for --tls-cert (PEM).", valueName: "file"))
+  var tlsKey: String?
+
+  @Option(
+    help: .init("The CA certificate that signs all node certificates (PEM).", valueName: "file"))
+  var tlsCa: String?
+
+  @Option(help: .init("A file of settings, one RAFTLOG_NAME=value per line.", valueName: "file"))
+  var config: String?
+
+  /// The settings that were specified on the command line.
+  var specifiedValues: [(name: String, value: String)] {
+    settings.compactMap { name, option in option.wrappedValue.map { (name, $0) } }
+  }
+
+  /// The names of all options except `config`.
+  static let names = ServeOptions().settings.map(\.name)
+
+  /// The options except `config`, under their command-line names, such as `tls-ca` for `tlsCa`.
+  private var settings: [(name: String, option: Option<String?>)] {
+    Mirror(reflecting: self).children.compactMap { label, value in
+      guard let label, label != "_config", let option = value as? Option<String?> else {
+        return nil
+      }
+      let name = label.dropFirst().map { $0.isUppercase ? "-\($0.lowercased())" : "\($0)" }
+      return (name.joined(), option)
+    }
+  }
+}
