@@ -47,6 +47,9 @@ package enum Command: Hashable, Sendable {
 }
 
 extension Command {
+  /// Whether the command can add data. See `WriteCommand.canGrow`.
+  package var canGrow: Bool { if case .write(let write) = self { write.canGrow } else { false } }
+
   /// The keys that the command names, in order.
   package var keys: [[UInt8]] {
     switch self {

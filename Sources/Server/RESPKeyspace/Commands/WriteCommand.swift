@@ -18,6 +18,21 @@ package enum WriteCommand: Hashable, Sendable {
   case session(SessionRequest)
 }
 
+extension WriteCommand {
+  /// Whether the command can add data, which corresponds to Redis's `denyoom` flag. A node that is
+  /// out of memory or disk space rejects these commands and accepts the others.
+  ///
+  /// Opening a session does not count, because the session table is bounded and a client may need
+  /// a session in order to delete.
+  package var canGrow: Bool {
+    switch self {
+    case .set, .setIfAbsent, .setMany, .increment, .append, .appendToStream: true
+    case .delete, .clear, .trimStream, .session(.open): false
+    case .session(.perform(let write, _, _)): write.canGrow
+    }
+  }
+}
+
 /// The `NX`, `XX` and `GET` options of `SET`.
 package struct SetOptions: Hashable, Sendable {
   package enum Condition: Sendable {

@@ -44,6 +44,9 @@ package struct CommittedTransaction: Sendable {
     steps.compactMap { if case .command(let command) = $0 { command } else { nil } }
   }
 
+  /// Whether any command can add data. See `WriteCommand.canGrow`.
+  package var canGrow: Bool { commands.contains(where: \.canGrow) }
+
   /// The keys of the streams that the transaction may append to. May contain duplicates.
   package var appendedStreams: [[UInt8]] { commands.compactMap(\.appendedStream) }
 }

@@ -10,6 +10,16 @@ package enum Request: Hashable, Sendable {
 }
 
 extension Request {
+  /// Whether any command of the request can add data. See `WriteCommand.canGrow`. This parses the
+  /// commands, so avoid it on the hot path.
+  package var canGrow: Bool {
+    func canGrow(_ arguments: [[UInt8]]) -> Bool { (try? Command(arguments))?.canGrow ?? false }
+    return switch self {
+    case .command(let arguments): canGrow(arguments)
+    case .exec(let commands): commands.contains(where: canGrow)
+    }
+  }
+
   /// The number of bytes that the request occupies in a log entry.
   fileprivate var encodedSize: Int {
     func size(of command: [[UInt8]]) -> Int { command.reduce(4) { $0 + 4 + $1.count } }
