@@ -33,6 +33,7 @@ for group in $groups; do
       has redis-cli || add redis-tools redis
       has openssl || add openssl openssl
       pkg-config --exists sqlite3 2>/dev/null || add libsqlite3-dev
+      has ip || add iproute2
       has pgrep || add procps
       has mkfs.ext4 || add e2fsprogs
       has cc || has clang || add gcc

@@ -16,6 +16,7 @@ import pytest
 from harness.cluster import Cluster, release_ports
 from harness.faults import Fault, compile_fault_library
 from harness.log import Log
+from harness.network import NetworkCluster
 from harness.privileges import STARTED_BY_ROOT, drop_privileges
 from harness.process import REPOSITORY, kill_children, kill_process_groups, run, unavailable
 from harness.recovery import Keys
@@ -156,17 +157,33 @@ def cluster():
 
 
 @pytest.fixture
+def network(scratch, fault_library, monkeypatch):
+    """Like `cluster`, but each node has its own network namespace. See `NetworkCluster`."""
+    if not STARTED_BY_ROOT or not shutil.which("ip"):
+        unavailable("needs root and iproute2 to create network namespaces")
+    monkeypatch.setenv("RAFTLOG_INSECURE", "1")
+    with NetworkCluster(fault_library) as cluster:
+        yield cluster
+
+
+@pytest.fixture
 def keys(cluster, seed):
     """Returns a `Keys` object, with which a test writes keys and checks that none was lost."""
     return Keys(cluster, random.Random(seed))
 
 
 @pytest.fixture(scope="session")
-def inject(session_directory):
-    """Returns a function that creates a `Fault`, as in `inject(path, "pwrite", "EIO", nth=3)`."""
+def fault_library(session_directory):
+    """The path of the compiled fault_injection.c, as `Fault` and `SlowDisk` need it."""
     if sys.platform != "linux":
         pytest.skip("needs Linux")
-    return functools.partial(Fault, compile_fault_library(session_directory))
+    return compile_fault_library(session_directory)
+
+
+@pytest.fixture(scope="session")
+def inject(fault_library):
+    """Returns a function that creates a `Fault`, as in `inject(path, "pwrite", "EIO", nth=3)`."""
+    return functools.partial(Fault, fault_library)
 
 
 @pytest.fixture

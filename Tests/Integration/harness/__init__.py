@@ -3,5 +3,10 @@
 import pytest
 
 pytest.register_assert_rewrite(
-    "harness.cluster", "harness.faults", "harness.log", "harness.process", "harness.recovery"
+    "harness.cluster",
+    "harness.faults",
+    "harness.log",
+    "harness.network",
+    "harness.process",
+    "harness.recovery",
 )

@@ -55,6 +55,8 @@ def client_addresses(nodes):
 class Node:
     """One node. It keeps its ports and its data directory across restarts."""
 
+    host = HOST
+
     def __init__(self, cluster, id):
         self.cluster, self.id = cluster, id
         self.peer_port, self.client_port, self.admin_port = free_port(), free_port(), free_port()
@@ -67,11 +69,11 @@ class Node:
 
     @property
     def peer_address(self):
-        return f"{HOST}:{self.peer_port}"
+        return f"{self.host}:{self.peer_port}"
 
     @property
     def client_address(self):
-        return f"{HOST}:{self.client_port}"
+        return f"{self.host}:{self.client_port}"
 
     @property
     def member(self):
@@ -91,7 +93,7 @@ class Node:
             "--data": self.log,
             "--peers": ",".join(node.member for node in peers or self.cluster.nodes),
             "--client": self.client_address,
-            "--metrics": f"{HOST}:{self.admin_port}",
+            "--metrics": f"{self.host}:{self.admin_port}",
         }
         command = ["raftlog", "serve", *(part for item in settings.items() for part in item)]
         options = {"stdout": self._stderr, "stderr": self._stderr, **options}
@@ -118,7 +120,7 @@ class Node:
         """A client connection without retries."""
         options = dict(self.cluster.client_options)
         connection = (redis.SSLConnection if options.pop("ssl", False) else redis.Connection)(
-            host=HOST,
+            host=self.host,
             port=self.client_port,
             protocol=2,
             decode_responses=True,
@@ -171,7 +173,7 @@ class Node:
 
     def get(self, path):
         """The status and body of an HTTP request, or `(None, "")` if the node is down."""
-        connection = http.client.HTTPConnection(HOST, self.admin_port, timeout=TIMEOUT)
+        connection = http.client.HTTPConnection(self.host, self.admin_port, timeout=TIMEOUT)
         try:
             connection.request("GET", path)
             response = connection.getresponse()
@@ -209,10 +211,13 @@ class Cluster:
     def running(self):
         return [node for node in self.nodes if node.process]
 
+    def create_nodes(self, size):
+        return [Node(self, id) for id in range(1, size + 1)]
+
     def start(self, *arguments, size=3):
         """Starts `size` nodes with extra `serve` arguments, and waits until all are ready."""
         self.arguments = arguments
-        self.nodes = [Node(self, id) for id in range(1, size + 1)]
+        self.nodes = self.create_nodes(size)
         for node in self.nodes:
             node.start()
         self.wait_until_ready()

@@ -7,12 +7,14 @@
 //   FAULT_KIND    EIO, ENOSPC or EINTR: the call fails with that error.
 //                 SHORT: pread or pwrite transfers a third of the requested bytes.
 //                 TORN: pwrite writes a third of the bytes, then fails with EIO.
+//                 DELAY: the call waits, then succeeds. FAULT_DELAY must name a file that holds the
+//                 delay in milliseconds. A change of the file also affects calls that are waiting.
 //   FAULT_NTH     The first matching call to fail, counted from 1.
 //   FAULT_STEP    The interval between faults: 1 for every call, 2 for every other call.
 //   FAULT_COUNT   The number of faults, or 0 for no limit.
 //   FAULT_UNDER   The absolute path of the directory, without symbolic links.
 //   FAULT_FILES   A glob for paths relative to the directory. The directory itself is ".".
-//   FAULT_LOG     A file that receives "loaded" at startup and "CALL FILE" for each fault.
+//   FAULT_LOG     A file that receives "loaded" at startup and "CALL FILE" for each failure.
 //
 // Requires Linux and glibc. faults.py compiles and configures the library.
 #define _GNU_SOURCE
@@ -28,9 +30,10 @@
 #include <sys/syscall.h>
 #include <sys/types.h>
 #include <sys/uio.h>
+#include <time.h>
 #include <unistd.h>
 
-static const char *fault_call, *fault_under, *fault_files, *fault_log;
+static const char *fault_call, *fault_under, *fault_files, *fault_log, *fault_delay;
 static long fault_nth, fault_step, fault_count, matching_calls;
 static int fault_errno, fault_short, fault_torn;
 
@@ -68,6 +71,7 @@ __attribute__((constructor)) static void configure(void) {
   else if (!strcmp(kind, "EINTR")) fault_errno = EINTR;
   else if (!strcmp(kind, "SHORT")) fault_short = 1;
   else if (!strcmp(kind, "TORN")) fault_errno = EIO, fault_short = fault_torn = 1;
+  else if (!strcmp(kind, "DELAY")) fault_delay = required_env("FAULT_DELAY");
   else { fprintf(stderr, "fault_injection: unknown FAULT_KIND %s\n", kind); _exit(99); }
   report("loaded", "");
 }
@@ -78,6 +82,27 @@ static const char *relative_path(const char *path) {
   if (strncmp(path, fault_under, length)) return NULL;
   if (path[length] == 0) return ".";
   return path[length] == '/' ? path + length + 1 : NULL;
+}
+
+static long now_milliseconds(void) {
+  struct timespec now;
+  clock_gettime(CLOCK_MONOTONIC, &now);
+  return now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+static long delay_milliseconds(void) {
+  char text[32] = "";
+  int file = (int)syscall(SYS_openat, AT_FDCWD, fault_delay, O_RDONLY | O_CLOEXEC);
+  if (file < 0) return 0;
+  syscall(SYS_read, file, text, sizeof text - 1);
+  syscall(SYS_close, file);
+  return atol(text);
+}
+
+static void delay(void) {
+  long start = now_milliseconds(), remaining;
+  while ((remaining = start + delay_milliseconds() - now_milliseconds()) > 0)
+    usleep((useconds_t)(remaining < 20 ? remaining : 20) * 1000);
 }
 
 // Counts a matching call and returns true if it must fail. `name` is relative to the directory
@@ -100,6 +125,10 @@ static int should_fail(const char *call, int fd, const char *name) {
   long number = __atomic_add_fetch(&matching_calls, 1, __ATOMIC_SEQ_CST);
   if (number < fault_nth || (number - fault_nth) % fault_step) return 0;
   if (fault_count > 0 && (number - fault_nth) / fault_step >= fault_count) return 0;
+  if (fault_delay) {
+    delay();
+    return 0;
+  }
   report(call, file);
   return 1;
 }

@@ -1,4 +1,4 @@
-"""Fault injection: failing system calls and corrupt files."""
+"""Fault injection: failing or slow system calls, and corrupt files."""
 
 import os
 import shutil
@@ -61,6 +61,25 @@ class Fault:
         assert self._report.exists(), "the fault injection library was not loaded"
         lines = self._report.read_text().splitlines()
         return [line for line in lines if not line.startswith("loaded")]
+
+
+class SlowDisk(Fault):
+    """Delays `fdatasync` and `fsync` in one directory. raftlog has no other way to sync."""
+
+    def __init__(self, library, directory):
+        super().__init__(library, directory, "*sync", "DELAY", count=0)
+        self._file = Path(f"sync-delay-{Path(directory).name}").absolute()
+        self.env["FAULT_DELAY"] = self._file
+
+    def delay(self, seconds):
+        """Sets the duration of each sync, including those in progress. Zero ends the fault."""
+        temporary = self._file.with_suffix(".tmp")
+        temporary.write_text(str(round(seconds * 1000)))
+        temporary.replace(self._file)
+
+    def hang(self):
+        """Blocks all syncs until the next call of `delay`."""
+        self.delay(1_000_000)
 
 
 def overwrite(path, offset, data):

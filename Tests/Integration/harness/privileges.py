@@ -13,6 +13,8 @@ NOBODY = 65534
 PR_SET_SECUREBITS, SECBIT_NO_SETUID_FIXUP = 28, 1 << 2
 PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL = 47, 4
 
+_LIBC = ctypes.CDLL(None, use_errno=True)
+
 
 def drop_privileges():
     """Makes every child of this process unprivileged, however a test starts it.
@@ -34,6 +36,11 @@ def drop_privileges():
 
 
 def _prctl(option, argument):
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.prctl(option, *map(ctypes.c_ulong, (argument, 0, 0, 0))) != 0:
-        raise OSError(ctypes.get_errno(), f"prctl({option}, {argument}) failed")
+    system_call("prctl", option, *map(ctypes.c_ulong, (argument, 0, 0, 0)))
+
+
+def system_call(name, *arguments):
+    """Calls a C function that returns zero or sets `errno`."""
+    if getattr(_LIBC, name)(*arguments) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, f"{name}{arguments}: {os.strerror(number)}")

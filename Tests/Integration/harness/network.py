@@ -1,0 +1,177 @@
+"""A cluster whose nodes run as if on separate hosts, with faults of the network and the disks.
+
+    def test_example(network):
+        network.create(volume_bytes=64 << 20)  # only needed to change hosts before `start`
+        network.set_round_trip(0.4)
+        network.start()
+        network.isolate(network.leader())
+        network[1].disk.delay(2)
+
+The setup uses the capabilities that pytest keeps when root starts it. The nodes have none.
+"""
+
+import contextlib
+import ctypes
+import fcntl
+import os
+import resource
+import struct
+from pathlib import Path
+
+from .cluster import Cluster, Node
+from .faults import SlowDisk
+from .forwarder import Forwarder
+from .log import Log
+from .privileges import system_call
+from .process import kill_children, run_as_root, unavailable
+
+# These ranges are reserved for documentation (RFC 5737). No namespace has a route to the outside.
+NODE_PREFIX, CLIENT_HOST = "192.0.2.", "198.51.100.1"
+
+# From <sched.h>, <sys/mount.h> and <linux/if_tun.h>.
+CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
+MS_BIND, MS_REC, MS_SLAVE, MNT_DETACH = 1 << 12, 1 << 14, 1 << 19, 2
+TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
+
+
+def _mount(source, target, type="", flags=0, options=""):
+    source, target, type, options = map(os.fsencode, (source, target, type, options))
+    system_call("mount", source, target, type, ctypes.c_ulong(flags), options)
+
+
+def _ip(*commands, **options):
+    run_as_root("ip", "-batch", "-", input="\n".join(commands) + "\n", **options)
+
+
+class NetworkNode(Node):
+    """A node with its own network namespace. These attributes apply from its next start:
+
+    - `memory_bytes` limits its heap and stacks (`RLIMIT_DATA`).
+    - `etc` replaces files in /etc; see `write_etc`.
+
+    `disk` is a `SlowDisk`, and `volume` is the directory that contains the data directory.
+    """
+
+    def __init__(self, cluster, id, namespace, fault_library):
+        super().__init__(cluster, id)
+        self.host, self.namespace = f"{NODE_PREFIX}{id}", namespace
+        self.volume = Path(f"volume-{id}").absolute()
+        self.volume.mkdir()
+        self.log = Log(self.volume / "data")
+        self.disk = SlowDisk(fault_library, self.volume)
+        self.memory_bytes = None
+        self.etc = {}
+
+    def write_etc(self, name, text):
+        """Gives the node a private /etc/NAME, such as `hosts`. Later calls apply immediately."""
+        self.etc.setdefault(name, Path(f"etc-{self.id}-{name}").absolute()).write_text(text)
+
+    def start(self, *arguments, env=None, **options):
+        env = {**self.disk.env, **(env or {})}
+        super().start(*arguments, env=env, preexec_fn=self.enter, **options)
+
+    def enter(self):
+        """Moves a child process to this host, as in `run(..., preexec_fn=node.enter)`."""
+        system_call("setns", self.namespace, CLONE_NEWNET)
+        system_call("unshare", CLONE_NEWNS)
+        for name, file in self.etc.items():
+            _mount(file, f"/etc/{name}", flags=MS_BIND)
+        if self.memory_bytes:
+            resource.setrlimit(resource.RLIMIT_DATA, (self.memory_bytes, self.memory_bytes))
+
+
+class NetworkCluster(Cluster, contextlib.AbstractContextManager):
+    """Nodes whose packets to each other pass through a `Forwarder`.
+
+    The test's thread, and the threads and programs that it starts, move to a namespace of their own
+    with the address `CLIENT_HOST`. It has a veth pair to each node, which no fault affects.
+    """
+
+    def __init__(self, fault_library):
+        super().__init__()
+        self._fault_library = fault_library
+        self._cleanup = contextlib.ExitStack()
+
+    def __exit__(self, *exception):
+        kill_children()
+        self._cleanup.close()
+
+    def create(self, size=3, volume_bytes=None, memory_bytes=None):
+        """Creates the hosts without starting the nodes. `volume_bytes` gives each one a tmpfs."""
+        assert not self.nodes, "the hosts already exist"
+        original = self._open("/proc/thread-self/ns/net")
+        try:
+            # The thread keeps this mount namespace. As a slave, it propagates no mount to the host.
+            system_call("unshare", CLONE_NEWNS)
+            _mount("", "/", flags=MS_REC | MS_SLAVE)
+            self._open("/dev/net/tun", os.O_RDWR)
+        except OSError as error:
+            unavailable(f"cannot create namespaces and tun devices: {error}")
+        self._cleanup.callback(system_call, "setns", original, CLONE_NEWNET)
+        clients = self._new_namespace()
+        _ip(f"address add {CLIENT_HOST}/32 dev lo")
+        devices = {}
+        for id in range(1, size + 1):
+            node = NetworkNode(self, id, self._new_namespace(), self._fault_library)
+            devices[id] = self._connect(node, clients)
+            node.memory_bytes = memory_bytes
+            if volume_bytes:
+                _mount("volume", node.volume, "tmpfs", options=f"size={volume_bytes},mode=755")
+                self._cleanup.callback(system_call, "umount2", bytes(node.volume), MNT_DETACH)
+            self.nodes.append(node)
+        self._forwarder = Forwarder(devices, [clients, *(node.namespace for node in self)])
+        self._cleanup.callback(self._forwarder.close)
+        return self
+
+    def create_nodes(self, size):
+        return self.nodes or self.create(size).nodes
+
+    def _open(self, path, flags=os.O_RDONLY):
+        descriptor = os.open(path, flags)
+        self._cleanup.callback(os.close, descriptor)
+        return descriptor
+
+    def _new_namespace(self):
+        """Moves this thread to a new network namespace, and returns its file descriptor."""
+        system_call("unshare", CLONE_NEWNET)
+        _ip("link set lo up")
+        return self._open("/proc/thread-self/ns/net")
+
+    def _connect(self, node, clients):
+        """Configures the current namespace for `node`, then returns to that of the clients."""
+        device = self._open("/dev/net/tun", os.O_RDWR)
+        fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"peers", IFF_TUN | IFF_NO_PI))
+        _ip(
+            # Jumbo frames reduce the work of the forwarder.
+            "link set peers mtu 9000 txqueuelen 10000 up",
+            f"address add {node.host}/24 dev peers",
+            f"link add clients type veth peer name node{node.id} netns /proc/self/fd/{clients}",
+            "link set clients up",
+            f"route add {CLIENT_HOST} dev clients src {node.host}",
+            pass_fds=[clients],
+        )
+        system_call("setns", clients, CLONE_NEWNET)
+        _ip(f"link set node{node.id} up", f"route add {node.host} dev node{node.id}")
+        return device
+
+    def shape(self, sources=None, targets=None, **settings):
+        """Changes the links from `sources` to `targets`, which default to all nodes.
+
+        The settings are `delay` in seconds, `bytes_per_second` and `is_cut`. The opposite
+        direction does not change.
+        """
+        assert settings.keys() <= {"delay", "bytes_per_second", "is_cut"}
+        pairs = [(s.id, t.id) for s in sources or self.nodes for t in targets or self.nodes]
+        self._forwarder.configure(pairs, **settings)
+
+    def set_round_trip(self, seconds):
+        self.shape(delay=seconds / 2)
+
+    def isolate(self, node):
+        """Silently drops all packets between `node` and its peers."""
+        self.shape(sources=[node], is_cut=True)
+        self.shape(targets=[node], is_cut=True)
+
+    def heal(self):
+        """Ends all partitions. Delays and bandwidth limits remain."""
+        self.shape(is_cut=False)
