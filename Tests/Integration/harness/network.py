@@ -67,7 +67,7 @@ class NetworkNode(Node):
         self.etc.setdefault(name, Path(f"etc-{self.id}-{name}").absolute()).write_text(text)
 
     def start(self, *arguments, env=None, **options):
-        env = {**self.disk.env, **(env or {})}
+        env = {"RAFTLOG_INSECURE": 1, **self.disk.env, **(env or {})}
         super().start(*arguments, env=env, preexec_fn=self.enter, **options)
 
     def enter(self):

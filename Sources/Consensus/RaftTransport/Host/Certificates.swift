@@ -15,6 +15,8 @@ public struct Certificates: Hashable, Sendable {
   public var key: String
   /// The path of the CA certificate used to verify peers.
   public var authority: String
+  /// The path of the CA certificates for Redis clients, or nil if clients need no certificate.
+  package var clientAuthority: String?
 
   /// Stores the three paths. The files are read when the node is created.
   public init(certificate: String, key: String, authority: String) {

@@ -24,6 +24,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   private let logger: Logger
   /// Nil if connections are not encrypted.
   package let tls: ServerTLS?
+  /// Restricts the addresses of the host's listeners, including those of servers on its loop.
+  package let bindPolicy: (any BindPolicy)?
   /// True once the event loop accepts no more work.
   private let isShutDown = Mutex(false)
   /// The work that `execute` has queued. The event loop runs all of it in one NIO task.
@@ -50,11 +52,14 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   ///   - certificates: The certificates for TLS with peers and clients, or nil for plaintext.
   ///   - eventLoopGroup: The application's group. The host uses one of its loops and never shuts it
   ///     down.
+  ///   - bindPolicy: Restricts the listen addresses, or nil to allow all.
   /// - Throws: `NodeError` if the certificates or the group cannot be used, or if a lane's thread
   ///   cannot be started.
   package init(
-    logger: Logger, certificates: Certificates? = nil, eventLoopGroup: (any EventLoopGroup)? = nil
+    logger: Logger, certificates: Certificates? = nil, eventLoopGroup: (any EventLoopGroup)? = nil,
+    bindPolicy: (any BindPolicy)? = nil
   ) throws {
+    self.bindPolicy = bindPolicy
     tls = try certificates.map { try $0.loadTLS() }
     shared = try eventLoopGroup.map { try SharedEventLoop(in: $0) }
     var workers: [HostLane: Worker] = [:]
@@ -140,7 +145,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate) {
     self.delegate = delegate
     PeerListener(logger: logger, delegate: delegate, tls: tls).listen(
-      on: localAddress, loop: loop, shared: shared
+      on: localAddress, loop: loop, shared: shared, policy: bindPolicy
     )
     .whenComplete { [self] result in
       switch result {

@@ -47,9 +47,10 @@ package final class PeerListener: @unchecked Sendable {
     self.connectionsMax = connectionsMax
   }
 
-  func listen(on address: PeerAddress, loop: any EventLoop, shared: SharedEventLoop?)
-    -> EventLoopFuture<any Channel>
-  {
+  func listen(
+    on address: PeerAddress, loop: any EventLoop, shared: SharedEventLoop?,
+    policy: (any BindPolicy)?
+  ) -> EventLoopFuture<any Channel> {
     ServerBootstrap(group: loop, childGroup: loop)
       .serverChannelOption(.backlog, value: Self.backlog)
       .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
@@ -57,6 +58,7 @@ package final class PeerListener: @unchecked Sendable {
         channel.eventLoop.makeCompletedFuture {
           try shared?.register(channel)
           try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
+          try policy?.apply(to: channel, .peer)
         }
       }
       .childChannelOption(.tcpOption(.tcp_nodelay), value: 1)

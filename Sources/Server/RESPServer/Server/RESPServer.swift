@@ -117,6 +117,7 @@ package final class RESPServer: Service, @unchecked Sendable {
       .serverChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture {
           try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
+          try self.host.bindPolicy?.apply(to: channel, .client)
         }
       }
       .childChannelOption(.tcpOption(.tcp_nodelay), value: 1)

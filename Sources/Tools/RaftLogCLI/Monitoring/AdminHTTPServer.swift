@@ -52,6 +52,7 @@ package final class AdminHTTPServer: Sendable {
         .serverChannelInitializer { channel in
           channel.eventLoop.makeCompletedFuture {
             try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
+            try self.host.bindPolicy?.apply(to: channel, .metrics)
           }
         }
         .childChannelInitializer { channel in

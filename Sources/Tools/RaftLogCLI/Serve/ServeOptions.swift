@@ -107,16 +107,24 @@ struct ServeOptions: ParsableArguments {
     help: .init("The CA certificate that signs all node certificates (PEM).", valueName: "file"))
   var tlsCa: String?
 
+  @Flag(
+    help: """
+      Allow addresses other than loopback without TLS or --requirepass. Anyone who can reach them \
+      controls the cluster. Same as RAFTLOG_INSECURE=1.
+      """)
+  var insecure = false
+
   @Option(help: .init("A file of settings, one RAFTLOG_NAME=value per line.", valueName: "file"))
   var config: String?
 
   /// The settings that were specified on the command line.
   var specifiedValues: [(name: String, value: String)] {
     settings.compactMap { name, option in option.wrappedValue.map { (name, $0) } }
+      + (insecure ? [("insecure", "1")] : [])
   }
 
   /// The names of all options except `config`.
-  static let names = ServeOptions().settings.map(\.name)
+  static let names = ServeOptions().settings.map(\.name) + ["insecure"]
 
   /// The options except `config`, under their command-line names, such as `tls-ca` for `tlsCa`.
   private var settings: [(name: String, option: Option<String?>)] {

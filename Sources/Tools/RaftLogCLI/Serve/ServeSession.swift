@@ -24,6 +24,7 @@ struct ServeSession {
   private let input: StandardInput
   private let proposesInput: Bool
   private let logger: Logger
+  private let exposure: ExposurePolicy
 
   private static let chunkBytes = 256 << 10
 
@@ -40,7 +41,11 @@ struct ServeSession {
     // give up when the client disconnects or the input is stopped.
     configuration.requestTimeout = .zero
     let node = Node(configuration: configuration)
-    let host = try node.prepare { try TCPHost(logger: logger, certificates: settings.certificates) }
+    let exposure = try ExposurePolicy(settings, logger: logger)
+    let host = try node.prepare {
+      try TCPHost(logger: logger, certificates: settings.certificates, bindPolicy: exposure)
+    }
+    self.exposure = exposure
     server = settings.server.map { RESPServer(node, on: host, $0, logger: logger) }
     let monitor = NodeMonitor(node, metrics)
     adminEndpoint = settings.adminAddress.map { address in
@@ -74,7 +79,11 @@ struct ServeSession {
     let inputResult = proposesInput ? Result { try proposeLines() } : .success(())
     // An error stops the node. Reaching the end of the input does not.
     if case .failure = inputResult { input.stop() }
-    try blocking { try await serving.value }
+    do {
+      try blocking { try await serving.value }
+    } catch {
+      throw exposure.refusal ?? error
+    }
     try inputResult.get()
   }
 

@@ -22,6 +22,8 @@ struct ServeSettings {
   var server: ServerOptions?
   /// The TLS certificates, or `nil` for plaintext connections.
   var certificates: Certificates?
+  /// Whether the node may listen on the network without TLS or a password.
+  var isInsecure = false
   var node = NodeOptions()
   /// The address of the admin HTTP server, or `nil` to disable it.
   var adminAddress: (host: String, port: Int)?
@@ -62,10 +64,12 @@ struct ServeSettings {
     } else if !files.isEmpty {
       throw CommandFailure(.usage, "tls-cert, tls-key and tls-ca must be set together")
     }
+    isInsecure = try sources.flag("insecure")
     let leaderTimeout = try sources.duration("leader-timeout")
+    let password = try sources.password("requirepass")
     server = try sources.address("client").map { host, port in
       var server = ServerOptions(host: host, port: port)
-      server.password = sources["requirepass"].map { Array($0.utf8) }
+      server.password = password
       server.leaderTimeout = leaderTimeout ?? server.leaderTimeout
       server.version = Program.version
       return server
@@ -168,6 +172,23 @@ private struct SettingsReader {
         .usage, "\(name): invalid address '\(text)'; use HOST:PORT, such as 127.0.0.1:6379")
     }
     return address
+  }
+
+  func flag(_ name: String) throws -> Bool {
+    switch self[name]?.lowercased() ?? "" {
+    case "1", "true", "yes": return true
+    case "", "0", "false", "no": return false
+    case let text: throw CommandFailure(.usage, "\(name): invalid value '\(text)'; use 1 or 0")
+    }
+  }
+
+  /// Rejects an empty password, which usually comes from an unset shell variable.
+  func password(_ name: String) throws -> [UInt8]? {
+    guard let text = self[name] else { return nil }
+    guard !text.isEmpty else {
+      throw CommandFailure(.usage, "\(name) is empty; set a password or remove the setting")
+    }
+    return Array(text.utf8)
   }
 
   func size(_ name: String) throws -> Int? {
