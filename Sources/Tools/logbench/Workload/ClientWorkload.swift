@@ -2,6 +2,7 @@ import NIOCore
 import RESPCodec
 import RaftClusterTools
 import RaftSimulation
+import RaftTransport
 import Synchronization
 
 /// Runs clients that send random commands to nodes that may fail at any time.
@@ -13,17 +14,28 @@ final class ClientWorkload: Sendable {
 
   private let keyPrefix: String
   private let addresses: [Address]
+  private let tls: ClientTLS?
+  /// The time to wait for a reply. A request that times out has an unknown outcome.
+  private let requestTimeout: TimeAmount
+  /// The longest random pause between the requests of a client.
+  private let pauseMax: Duration?
   private let isStopped = Atomic(false)
   private let start = ContinuousClock.now
 
   /// The number of keys shared by all clients. It is small so that operations conflict often.
   private static let keyCount = 5
-  /// The time to wait for a reply. A request that times out has an unknown outcome.
-  private static let requestTimeout = TimeAmount.seconds(5)
+  /// The errors which promise that a command had no effect.
+  private static let rejections = ["CLUSTERDOWN", "OVERLOADED", "MISCONF", "OOM"]
 
-  init(keyPrefix: String, addresses: [Address]) {
+  init(
+    keyPrefix: String, addresses: [Address], tls: ClientTLS?, requestTimeout: Duration,
+    pauseMax: Duration?
+  ) {
     self.keyPrefix = keyPrefix
     self.addresses = addresses
+    self.tls = tls
+    self.requestTimeout = TimeAmount(requestTimeout)
+    self.pauseMax = pauseMax
   }
 
   func stop() { isStopped.store(true, ordering: .relaxed) }
@@ -44,7 +56,7 @@ final class ClientWorkload: Sendable {
 
   private func connect(_ address: Address) async -> RESPClient? {
     try? await RESPClient.connect(
-      host: address.host, port: address.port, timeout: Self.requestTimeout)
+      host: address.host, port: address.port, timeout: requestTimeout, tls: tls)
   }
 
   // MARK: Client loop
@@ -74,6 +86,7 @@ final class ClientWorkload: Sendable {
         await connection.close()
         client = nil
       }
+      if let pauseMax { try? await Task.sleep(for: pauseMax * Double.random(in: 0...1)) }
     }
     await client?.close()
     return history
@@ -141,8 +154,7 @@ final class ClientWorkload: Sendable {
       let reply = try await client.send(command)
       guard case .error(let text) = reply else { return .reply(reply) }
       if text.hasPrefix("UNKNOWNOUTCOME") { return .unknown }
-      return text.hasPrefix("CLUSTERDOWN") || text.hasPrefix("OVERLOADED")
-        ? .notExecuted : .reply(reply)
+      return Self.rejections.contains { text.hasPrefix($0) } ? .notExecuted : .reply(reply)
     } catch {
       return error.wasSent ? .unknown : .notExecuted
     }

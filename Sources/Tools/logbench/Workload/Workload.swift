@@ -1,6 +1,9 @@
 import ArgumentParser
 import RaftLog
 import RaftLogToolSupport
+import RaftSimulation
+import RaftTransport
+import SystemPackage
 
 /// Generates client load for fault-injection tests and checks the resulting history.
 struct Workload: ParsableCommand {
@@ -26,6 +29,43 @@ struct Workload: ParsableCommand {
   @Option(help: "The number of concurrent clients.")
   var clients = 8
 
+  @Option(
+    help: "The longest random pause between a client's requests, such as 50ms. (default: none)",
+    transform: Self.duration)
+  var pause: Duration?
+
+  @Option(help: "How long a client waits for a reply. (default: 5s)", transform: Self.duration)
+  var timeout: Duration?
+
+  @Option(help: "Use TLS, and verify the nodes with this CA certificate (PEM).")
+  var tlsCa: String?
+
+  @Option(name: .customLong("history"), help: "Write the history to this file, as text.")
+  var historyFile: String?
+
+  private static func duration(_ text: String) throws -> Duration {
+    guard let span = TimeSpan(text), span.duration <= .seconds(3600) else {
+      throw ValidationError("expected a duration between 1ms and 1h.")
+    }
+    return span.duration
+  }
+
+  /// Writes one line for each operation, numbered as in the report of a violation.
+  private func save(_ history: ClientHistory) throws {
+    guard let historyFile else { return }
+    let file = try FileDescriptor.open(
+      FilePath(historyFile), .writeOnly, options: [.create, .truncate],
+      permissions: [.ownerReadWrite, .groupRead, .otherRead])
+    defer { try? file.close() }
+    var output = Output(file, name: historyFile)
+    for (number, operation) in history.operations.enumerated() {
+      let result = operation.output.map { "\(operation.end) \($0)" } ?? "- unknown"
+      try output.line("\(number) \(operation.key) \(operation.input) \(operation.begin) \(result)")
+    }
+    for entry in history.acknowledgedEntries { try output.line("appended \(entry)") }
+    try output.flush()
+  }
+
   private static func addresses(_ text: String) -> [ClientWorkload.Address] {
     text.split(separator: ",").compactMap { PeerAddress.hostAndPort($0) }
   }
@@ -41,7 +81,10 @@ struct Workload: ParsableCommand {
     // Block the signals before any other thread starts, so that all threads inherit the mask.
     let signals = SignalSet.termination
     signals.block()
-    let workload = ClientWorkload(keyPrefix: name, addresses: Self.addresses(at))
+    let workload = ClientWorkload(
+      keyPrefix: name, addresses: Self.addresses(at),
+      tls: try tlsCa.map { try ClientTLS(authority: $0) }, requestTimeout: timeout ?? .seconds(5),
+      pauseMax: pause)
     let count = clients
     // The parent process waits for this line before it sends a signal.
     var output = Output.standard
@@ -53,10 +96,13 @@ struct Workload: ParsableCommand {
     signals.unblock()
     workload.stop()
     var history = blocking { await task.value }
-    let pause = history.longestPause
+    // Save the history now, because reading the final state blocks while a node is down.
+    try save(history)
+    let outage = history.longestPause
     let finalAddresses = Self.addresses(verifyAt ?? at)
     let (streams, finalReads) = blocking { await workload.readFinalState(from: finalAddresses) }
     history.operations += finalReads
+    try save(history)
     if let violation = history.firstViolation(in: streams) {
       print(violation)
       throw ExitCode(1)
@@ -64,7 +110,7 @@ struct Workload: ParsableCommand {
     print(
       "\(history.operations.count) operations are linearizable (\(history.unknownOutcomeCount) with an "
         + "unknown outcome); \(history.acknowledgedEntries.count) entries verified on "
-        + "\(finalAddresses.count) nodes; unavailable for up to \(pause / 1_000_000) ms"
+        + "\(finalAddresses.count) nodes; unavailable for up to \(outage / 1_000_000) ms"
     )
   }
 }
