@@ -42,6 +42,8 @@ def pytest_addoption(parser):
     add("--extended", action="store_true", help="also run the extended tests")
     add("--part", type=part, metavar="K/N", help="also run every Nth extended test from the Kth")
     add("--rounds", type=positive, help="number of rounds in the kill and pause tests")
+    add("--soak-minutes", type=float, default=20, help="duration of the soak test")
+    add("--soak-faults", metavar="A,B+C", help="run only these rounds of the soak test")
     add("--seed", type=positive, default=random.randrange(1, 1 << 30), help="random by default")
 
 
@@ -157,12 +159,11 @@ def cluster():
 
 
 @pytest.fixture
-def network(scratch, fault_library, monkeypatch):
+def network(scratch, session_directory, fault_library):
     """Like `cluster`, but each node has its own network namespace. See `NetworkCluster`."""
     if not STARTED_BY_ROOT or not shutil.which("ip"):
         unavailable("needs root and iproute2 to create network namespaces")
-    monkeypatch.setenv("RAFTLOG_INSECURE", "1")
-    with NetworkCluster(fault_library) as cluster:
+    with NetworkCluster(fault_library, session_directory) as cluster:
         yield cluster
 
 

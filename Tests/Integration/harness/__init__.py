@@ -9,4 +9,5 @@ pytest.register_assert_rewrite(
     "harness.network",
     "harness.process",
     "harness.recovery",
+    "harness.soak",
 )

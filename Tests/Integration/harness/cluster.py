@@ -6,6 +6,7 @@ import random
 import re
 import signal
 import socket
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -118,13 +119,12 @@ class Node:
     @contextlib.contextmanager
     def connection(self):
         """A client connection without retries."""
-        options = dict(self.cluster.client_options)
+        options = {"socket_timeout": TIMEOUT, **self.cluster.client_options}
         connection = (redis.SSLConnection if options.pop("ssl", False) else redis.Connection)(
             host=self.host,
             port=self.client_port,
             protocol=2,
             decode_responses=True,
-            socket_timeout=TIMEOUT,
             retry=Retry(NoBackoff(), 0),
             **options,
         )
@@ -336,6 +336,12 @@ class Workload:
         command += arguments
         self._process = spawn(*command, stdout=self._output, stderr=self._output)
         wait_until(self._output.read_text, "the workload starts")
+
+    def abandon(self, seconds):
+        """Gives the clients some time to stop and to save their history, without checking it."""
+        self._process.terminate()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._process.wait(seconds)
 
     def stop_and_verify(self):
         """Checks the history and returns the longest time without any reply, in milliseconds.

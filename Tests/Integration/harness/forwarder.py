@@ -36,13 +36,13 @@ class Link:
 class Forwarder:
     """A child process that forwards packets, so that the test's threads cannot delay them.
 
-    `devices` maps the last byte of each host's IPv4 address to its tun device. When the forwarder
-    is closed, or pytest is killed, the child kills all other processes in `namespaces`, which are
-    file descriptors. The kernel then removes the namespaces with their devices and mounts.
+    `devices` maps the last byte of each host's IPv4 address to its tun device. If pytest dies
+    without calling `close`, the child kills all other processes in `namespaces`, which are file
+    descriptors, and calls `clean_up`. The kernel then removes the namespaces and their devices.
     """
 
-    def __init__(self, devices, namespaces):
-        self._devices, self._namespaces = devices, namespaces
+    def __init__(self, devices, namespaces, clean_up):
+        self._devices, self._namespaces, self._clean_up = devices, namespaces, clean_up
         self._control, child = multiprocessing.Pipe()
         self._process = multiprocessing.get_context("fork").Process(target=self._run, args=[child])
         self._process.start()
@@ -54,23 +54,24 @@ class Forwarder:
         self._control.recv()
 
     def close(self):
-        self._control.close()
+        self._process.kill()
         self._process.join()
+        self._control.close()
 
     def _run(self, control):
         os.setsid()
         self._control.close()
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, signal.SIG_IGN)
-        spared = {os.getpid(), os.getppid()}
         with contextlib.suppress(EOFError, ConnectionError):
             self._forward(control)
         namespaces = {f"net:[{os.fstat(namespace).st_ino}]" for namespace in self._namespaces}
         for process in Path("/proc").glob("[0-9]*"):
             with contextlib.suppress(OSError):
                 pid = int(process.name)
-                if pid not in spared and os.readlink(process / "ns/net") in namespaces:
+                if pid != os.getpid() and os.readlink(process / "ns/net") in namespaces:
                     os.kill(pid, signal.SIGKILL)
+        self._clean_up()
 
     def _forward(self, control):
         links = {(s, t): Link() for s in self._devices for t in self._devices}

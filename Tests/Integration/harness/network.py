@@ -15,9 +15,11 @@ import ctypes
 import fcntl
 import os
 import resource
+import shutil
 import struct
 from pathlib import Path
 
+from .certificates import Authority
 from .cluster import Cluster, Node
 from .faults import SlowDisk
 from .forwarder import Forwarder
@@ -61,13 +63,25 @@ class NetworkNode(Node):
         self.disk = SlowDisk(fault_library, self.volume)
         self.memory_bytes = None
         self.etc = {}
+        self.tls_settings = {}
 
     def write_etc(self, name, text):
         """Gives the node a private /etc/NAME, such as `hosts`. Later calls apply immediately."""
         self.etc.setdefault(name, Path(f"etc-{self.id}-{name}").absolute()).write_text(text)
 
+    def renew_certificate(self):
+        """Replaces the node's key and certificate with new ones, and returns their `Identity`."""
+        identity = self.cluster.authority.issue(f"node-{self.id}", self.host)
+        self.tls_settings = {
+            "RAFTLOG_TLS_CERT": identity.certificate,
+            "RAFTLOG_TLS_KEY": identity.key,
+            "RAFTLOG_TLS_CA": self.cluster.authority.certificate,
+        }
+        return identity
+
     def start(self, *arguments, env=None, **options):
-        env = {"RAFTLOG_INSECURE": 1, **self.disk.env, **(env or {})}
+        security = self.tls_settings or {"RAFTLOG_INSECURE": 1}
+        env = {**self.disk.env, **security, **(env or {})}
         super().start(*arguments, env=env, preexec_fn=self.enter, **options)
 
     def enter(self):
@@ -87,9 +101,9 @@ class NetworkCluster(Cluster, contextlib.AbstractContextManager):
     with the address `CLIENT_HOST`. It has a veth pair to each node, which no fault affects.
     """
 
-    def __init__(self, fault_library):
+    def __init__(self, fault_library, session_directory):
         super().__init__()
-        self._fault_library = fault_library
+        self._fault_library, self._session_directory = fault_library, session_directory
         self._cleanup = contextlib.ExitStack()
 
     def __exit__(self, *exception):
@@ -119,12 +133,28 @@ class NetworkCluster(Cluster, contextlib.AbstractContextManager):
                 _mount("volume", node.volume, "tmpfs", options=f"size={volume_bytes},mode=755")
                 self._cleanup.callback(system_call, "umount2", bytes(node.volume), MNT_DETACH)
             self.nodes.append(node)
-        self._forwarder = Forwarder(devices, [clients, *(node.namespace for node in self)])
+        namespaces = [clients, *(node.namespace for node in self)]
+        self._forwarder = Forwarder(devices, namespaces, self._remove_files)
         self._cleanup.callback(self._forwarder.close)
         return self
 
     def create_nodes(self, size):
         return self.nodes or self.create(size).nodes
+
+    def use_tls(self):
+        """Gives each node a certificate. Call this between `create` and `start`."""
+        self.authority = Authority("ca")
+        self.client_options |= {"ssl": True, "ssl_ca_certs": str(self.authority.certificate)}
+        for node in self:
+            node.renew_certificate()
+        return self
+
+    def _remove_files(self):
+        """Runs in the forwarder after pytest was killed."""
+        for node in self:
+            with contextlib.suppress(OSError):
+                system_call("umount2", bytes(node.volume), MNT_DETACH)
+        shutil.rmtree(self._session_directory, ignore_errors=True)
 
     def _open(self, path, flags=os.O_RDONLY):
         descriptor = os.open(path, flags)
