@@ -35,6 +35,22 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       """
+      The shortest time without a message from the leader before a node starts an election. The \
+      cluster raises it to fit the measured round trips. (default: 150ms)
+      """, valueName: "duration"))
+  var electionTimeout: String?
+
+  @Option(
+    help: .init(
+      """
+      The interval between the leader's heartbeats, at most half of --election-timeout. \
+      (default: a fifth of --election-timeout)
+      """, valueName: "duration"))
+  var heartbeatInterval: String?
+
+  @Option(
+    help: .init(
+      """
       The maximum size of the log on disk, such as 256MB, excluding snapshots. While the leader's \
       log is full, writes that it has already accepted wait, and new writes fail with MISCONF \
       after --leader-timeout. (default: no limit)

@@ -57,6 +57,7 @@ struct ServeSettings {
     } else if let cycle = try sources.duration("scrub-every") {
       node.scrubCycle = cycle
     }
+    try Self.setTimeouts(sources, in: &node.raft)
     node.raft.clockDriftMax = try sources.thousandths("clock-drift")
     let files = ["tls-cert", "tls-key", "tls-ca"].compactMap { sources[$0] }
     if files.count == 3 {
@@ -78,6 +79,25 @@ struct ServeSettings {
       throw CommandFailure(
         .usage, "requirepass applies only to Redis clients; set --client or remove requirepass")
     }
+  }
+
+  private static func setTimeouts(_ sources: SettingsReader, in raft: inout RaftOptions) throws {
+    let timeout = try sources.duration("election-timeout") ?? raft.electionTimeout
+    guard (.milliseconds(10) ... .seconds(600)).contains(timeout) else {
+      throw CommandFailure(
+        .usage,
+        "election-timeout: '\(sources["election-timeout"] ?? "")' is out of range; use 10ms to 10m")
+    }
+    let interval = try sources.duration("heartbeat-interval") ?? timeout / 5
+    guard interval <= timeout / 2 else {
+      throw CommandFailure(
+        .usage,
+        "heartbeat-interval: '\(sources["heartbeat-interval"] ?? "")' is more than half of the "
+          + "election timeout (\(Int(timeout / .milliseconds(1)))ms); use a shorter interval or a "
+          + "longer --election-timeout")
+    }
+    (raft.electionTimeout, raft.heartbeatInterval) = (timeout, interval)
+    raft.electionTimeoutMax = max(raft.electionTimeoutMax, timeout * 4)
   }
 
   /// Returns the configured snapshot policy, or `nil` to use the state machine's default.
