@@ -63,8 +63,8 @@ import Testing
     try registry.admit(
       hello(3, group: UID(high: 0, low: 1), isBootstrapped: false), local: localIdentity)
     var newer = hello()
-    newer.versions = 4...5
-    #expect(throws: HandshakeError.unsupportedVersions(4...5)) {
+    newer.versions = 5...6
+    #expect(throws: HandshakeError.unsupportedVersions(5...6)) {
       try registry.admit(newer, local: localIdentity)
     }
   }

@@ -56,8 +56,11 @@ import Testing
       configurations: [ConfigurationEntry(index: 13, configuration: configuration)])
     let request = AppendRequest(
       previous: position, entries: entries, commit: 8, epoch: epoch, firstContactIndex: 6,
-      acknowledged: LogPosition(term: 2, index: 3), round: 11)
-    let heartbeat = AppendRequest(previous: LogPosition(), commit: 0, epoch: ReplicationEpoch())
+      acknowledged: LogPosition(term: 2, index: 3), round: 11, electionTimeoutMilliseconds: 1200)
+    let heartbeat = AppendRequest(
+      previous: LogPosition(), commit: 0, epoch: ReplicationEpoch(), sentAt: .seconds(77))
+    let timing = HeartbeatTiming(
+      sentAt: .seconds(77), voteLease: .milliseconds(150), writeLatency: .microseconds(3))
     let chunk = FileChunk(
       file: .snapshot(snapshot), offset: 99, bytes: 5, epoch: epoch, firstContactIndex: 1)
     let segment = SegmentInfo(
@@ -69,7 +72,7 @@ import Testing
     let plain: [Message] = [
       .preVote(vote), .vote(vote), .preVoteReply(VoteReply(term: 5, isGranted: false)),
       .voteReply(VoteReply(term: 5, isGranted: true)), .append(heartbeat),
-      .appendReply(AppendReply(.matched(12), epoch: epoch, round: 4)),
+      .appendReply(AppendReply(.matched(12), epoch: epoch, round: 4, timing: timing)),
       .appendReply(AppendReply(.rejected(previous: 12, hint: position), epoch: epoch)),
       .appendReply(AppendReply(.bootMismatch, epoch: ReplicationEpoch(boot: boot))),
       .appendReply(AppendReply(.staleTerm, epoch: epoch)),

@@ -111,7 +111,7 @@ extension ClusterNode {
   ///
   /// Call this on the leader. See the Raft dissertation, section 3.10. Requests on all nodes wait
   /// for the new leader, and only those that are fenced by the old term fail. That holds if
-  /// the nodes respond within `RaftOptions.electionTimeout`.
+  /// the nodes respond about as quickly as they did before the transfer.
   ///
   /// - Parameter target: The ID of the voter that should become the leader.
   /// - Throws: `notLeader` on a follower. `invalidRequest` if the target is not another voter.

@@ -9,7 +9,7 @@ package import RaftNode
 /// Every request completes exactly once, on an unspecified thread. The class is not generic over
 /// the state machine, so that the append path is specialized within this module.
 package final class NodeRuntime: Sendable {
-  /// How long a leadership transfer waits for a new leader after this node has stepped down.
+  /// The least time that a leadership transfer waits for a new leader after this node steps down.
   private static let successorTimeout = Duration.seconds(5)
 
   package let leaderTimeout: Duration
@@ -167,10 +167,12 @@ package final class NodeRuntime: Sendable {
   package func transferLeadership(to target: NodeID) async throws(ReplicatedLogError) {
     // The core completes a transfer when the leader steps down, whatever the reason.
     _ = try await changeCluster(.transferLeadership(to: target))
-    let deadline = host.now + Self.successorTimeout
-    while let status = try? await status() {
-      if status.leader == target { return }
-      guard status.leader == nil, host.now < deadline, !Task.isCancelled else { break }
+    let start = host.now
+    while let (leader, timeout) = try? await inspect({
+      ($0.node.status.leader, max($0.node.operationTimeout, Self.successorTimeout))
+    }) {
+      if leader == target { return }
+      guard leader == nil, host.now < start + timeout, !Task.isCancelled else { break }
       try? await waitForRetry()
     }
     throw Task.isCancelled ? .cancelled : .transferUnconfirmed(to: target)

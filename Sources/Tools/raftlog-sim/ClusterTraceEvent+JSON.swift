@@ -170,7 +170,7 @@ extension JSONWriter {
     }
     epoch(reply.epoch)
     field("round", reply.round)
-    field("voteLease", "\(reply.voteLease)")
+    if let timing = reply.timing { field("voteLease", "\(timing.voteLease)") }
   }
 
   private mutating func chunk(_ chunk: FileChunk) {

@@ -143,7 +143,7 @@ import Testing
   /// If entries are truncated while their write is pending, the completion of that write must not
   /// mark them durable (rabbitmq/ra#516).
   @Test func completedWriteExcludesTruncatedEntries() {
-    var writes = PendingWrites(stallTimeoutRange: .milliseconds(150) ... .seconds(30))
+    var writes = PendingWrites()
     let first = writes.issue(last: 10, bytes: 70, at: .zero)
     let vote = writes.issue(last: nil, bytes: 0, at: .zero)
     #expect(writes.hardState == vote && writes.write(covering: 9) == first)
@@ -158,29 +158,23 @@ import Testing
     #expect(writes.complete(WriteID(rawValue: 99), at: .zero).isKnown == false)
   }
 
-  /// The stall timeout is four times the recent peak write latency, clamped to `stallTimeoutRange`,
-  /// and starts over whenever a write completes.
-  ///
-  /// A write that takes longer than the current timeout is recorded as if it had taken exactly that
-  /// timeout. Even an hour-long hang therefore increases the timeout by no more than a factor of
-  /// four.
-  @Test func stallDeadlineAdaptsToWriteLatency() {
-    var writes = PendingWrites(stallTimeoutRange: .milliseconds(10) ... .seconds(1))
-    #expect(writes.stallDeadline == nil)
+  @Test func writeLatencyExcludesQueueingAndDecays() {
+    var writes = PendingWrites()
+    #expect(writes.latency(at: .seconds(9)) == .zero)
     let ids = (1...9).map { writes.issue(last: $0, bytes: 1, at: .zero) }
-    #expect(writes.stallDeadline == .milliseconds(10))
     for (i, id) in ids.dropLast().enumerated() {
       _ = writes.complete(id, at: .milliseconds(5 * (i + 1)))
-      #expect(writes.stallDeadline == .milliseconds(5 * (i + 1) + 20))
+      #expect(writes.latency(at: .milliseconds(5 * (i + 1))) == .milliseconds(5))
     }
+    #expect(writes.timeWithoutProgress(at: .milliseconds(100)) == .milliseconds(60))
+    #expect(writes.latency(at: .milliseconds(100)) == .milliseconds(60))
     _ = writes.complete(ids[8], at: .seconds(3600))
-    _ = writes.issue(last: 10, bytes: 1, at: .seconds(7200))
-    #expect(writes.stallDeadline == .seconds(7200) + .milliseconds(80))
-    for hour in 3...9 as ClosedRange<Int> {
-      _ = writes.complete(WriteID(rawValue: UInt64(hour) + 7), at: .seconds(3600 * hour))
-      _ = writes.issue(last: 10, bytes: 1, at: .seconds(3600 * hour))
+    #expect(writes.timeWithoutProgress(at: .seconds(7200)) == .zero)
+    for index in 10..<30 as Range<LogIndex> {
+      let id = writes.issue(last: index, bytes: 1, at: .seconds(7200))
+      _ = writes.complete(id, at: .seconds(7200))
     }
-    #expect(writes.stallDeadline == .seconds(3600 * 9 + 1), "the timeout must be capped")
+    #expect(writes.latency(at: .seconds(7200)) < .milliseconds(5))
   }
 
   @Test func inflightsMatchArrayModel() {

@@ -70,6 +70,32 @@ import Testing
     #expect(cluster[3].hardState.vote == 2)
   }
 
+  /// The followers deny votes for 5 seconds, but they could restart with a shorter timeout.
+  @Test func leaseDoesNotGrowWithElectionTimeout() throws {
+    var options = RaftOptions()
+    (options.clockDriftMax, options.electionTimeout) = (0, .seconds(5))
+    let cluster = CoreCluster(voters: 3, options: options)
+    try cluster.elect(1)
+    cluster.advanceTime(.milliseconds(100))
+    #expect(cluster.readOutcome(1, cluster.read(1)) == .ready(1))
+    cluster.advanceTime(.milliseconds(150)) { _ in false }
+    #expect(cluster.readOutcome(1, cluster.read(1)) == nil)
+  }
+
+  /// The node may have granted a lease of 150 ms before it restarted with the short timeout.
+  @Test func restartWithShortTimeoutHonorsEarlierLease() throws {
+    var options = RaftOptions()
+    (options.electionTimeout, options.heartbeatInterval) = (.milliseconds(10), .milliseconds(2))
+    let cluster = CoreCluster(logs: [[1], [1], [1]], options: options)
+    cluster.advanceTime(.milliseconds(149))
+    let request = cluster.makeVoteRequest(to: 1, term: 2, last: LogPosition(term: 1, index: 9))
+    cluster.inject(.vote(request), from: 2, to: 1, term: 2)
+    #expect((1...3).allSatisfy { cluster[$0].hardState == HardState(term: 1) })
+    #expect((1...3).allSatisfy { cluster[$0].role == .follower })
+    cluster.advanceTime(.milliseconds(50))
+    #expect(cluster.leader != nil)
+  }
+
   /// The leader removes itself and keeps using its lease until it learns that the removal is
   /// committed. The remaining voter must not elect itself during that lease.
   @Test func soleVoterHonorsLeaseOfRemovedLeader() throws {

@@ -122,53 +122,33 @@ import Testing
     #expect(cluster.now <= partitionedAt + cluster.options.electionTimeout * 2)
   }
 
-  /// A leader steps down if its disk stalls. Otherwise its heartbeats would keep the followers from
-  /// electing a working leader (regression 33). A disk that was already slow gets a longer timeout.
-  @Test(arguments: [false, true])
-  func leaderWithStalledDiskStepsDown(_ isSlow: Bool) throws {
+  /// Proposes an entry to leader 1, and runs for `time` while only `fastNodes` complete writes.
+  private func stallWrites(except fastNodes: [NodeID], for time: Duration) throws -> CoreCluster {
     let cluster = CoreCluster(voters: 3)
     try cluster.elect(1)
     cluster.autoCompletes = false
-    let timeout = cluster.options.electionTimeout
-    if isSlow {
-      _ = cluster.propose(1)
-      cluster.advanceTime(timeout * 2)
-      cluster.completeWrites(1)
-    }
     _ = cluster.propose(1)
-    let start = cluster.now
-    while cluster[1].role == .leader, cluster.now < start + timeout * 20 {
-      cluster.fireTimer(1)
+    let end = cluster.now + time
+    while cluster.now < end {
       cluster.deliver()
+      for id in fastNodes { cluster.completeWrites(id) }
+      cluster.advanceTime(.milliseconds(1))
     }
-    let elapsed = cluster.now - start
-    #expect(cluster[1].role == .follower)
-    let stallTimeout = timeout * (isSlow ? 8 : 4)
-    #expect(elapsed >= stallTimeout && elapsed < stallTimeout + timeout)
+    return cluster
   }
 
-  @Test func stallTimeoutStaysBoundedAfterLongHang() throws {
-    let cluster = CoreCluster(voters: 3)
-    let timeout = cluster.options.electionTimeout
-    try cluster.elect(1)
-    cluster.autoCompletes = false
-    _ = cluster.propose(1)
-    cluster.now += .seconds(3600)
-    cluster.completeWrites(1)
-    cluster.autoCompletes = true
-    cluster.fireTimer(1)
-    try #require(
-      cluster[1].role == .follower, "the leader had no contact with a quorum for an hour")
-    cluster.drop()
-    try cluster.elect(1)
-    cluster.autoCompletes = false
-    _ = cluster.propose(1)
-    let start = cluster.now
-    while cluster[1].role == .leader, cluster.now < start + timeout * 100 {
-      cluster.fireTimer(1)
-      cluster.deliver()
-    }
-    #expect(cluster[1].role == .follower && cluster.now - start < timeout * 20)
+  /// A leader yields to a faster peer after four election timeouts. Otherwise its heartbeats would
+  /// keep the followers from electing a working leader (regression 33).
+  @Test func leaderWithStalledDiskStepsDown() throws {
+    #expect(try stallWrites(except: [2, 3], for: .milliseconds(590)).leader == 1)
+    let cluster = try stallWrites(except: [2, 3], for: .milliseconds(650))
+    #expect([2, 3].contains(cluster.leader) && cluster[1].role == .follower)
+  }
+
+  @Test(arguments: [[], [2]] as [[NodeID]])
+  func slowLeaderStaysUnlessFasterPeersFormQuorum(_ fastNodes: [NodeID]) throws {
+    let cluster = try stallWrites(except: fastNodes, for: .seconds(5))
+    #expect(cluster.leader == 1 && cluster[1].term == 1)
   }
 
   /// A long write queue is not a stall as long as writes keep completing.

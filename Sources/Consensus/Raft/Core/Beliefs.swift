@@ -41,8 +41,8 @@ extension RaftCore {
       if isInVoteLease {
         beliefs.earliestVote = min(server.voteLeaseDeadline, follower.electionDeadline)
       }
-    case .preCandidate(let campaign): beliefs.votes = campaign.grantedVotes
-    case .candidate(let campaign): beliefs.votes = campaign.grantedVotes
+    case .preCandidate(let campaign): beliefs.votes = campaign.preVotes.grantedVotes
+    case .candidate(let campaign): beliefs.votes = campaign.election?.tally.grantedVotes ?? []
     case .halted: break
     }
     return beliefs

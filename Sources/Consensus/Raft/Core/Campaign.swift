@@ -5,28 +5,41 @@ import LogFormat
 /// Each voter is counted once. In an election, the candidate's own vote counts only after it is
 /// durable.
 struct Campaign: ~Copyable {
+  /// The replies to one round of requests.
+  struct Tally {
+    private var votes: [(voter: NodeID, isGranted: Bool)] = []
+
+    var grantedVotes: [NodeID] { votes.filter(\.isGranted).map(\.voter) }
+
+    mutating func record(_ voter: NodeID, isGranted: Bool, in quorum: Quorum) -> VoteResult {
+      if !votes.contains(where: { $0.voter == voter }) { votes.append((voter, isGranted)) }
+      return quorum.voteResult { id in votes.first { $0.voter == id }?.isGranted }
+    }
+  }
+
+  /// An election in the node's current term.
+  struct Election {
+    /// The time at which the candidate's own vote became durable and its requests were sent.
+    let start: Duration
+    var tally = Tally()
+  }
+
   /// The term that the candidate wants to lead.
   let term: Term
   /// The time at which the campaign times out, or `nil` while `ownVoteWrite` is pending.
   var deadline: Duration?
   /// The pending write of the candidate's own vote. Always `nil` for a pre-vote.
   var ownVoteWrite: WriteID?
-  private var votes: [(voter: NodeID, isGranted: Bool)] = []
+  var preVotes = Tally()
+  /// The election in which this node's own vote is durable, if any.
+  ///
+  /// A candidate that times out keeps the election while it runs a pre-vote for the next term. It
+  /// can therefore win even if the voters' links or disks are slower than its timeout.
+  var election: Election?
 
   init(term: Term, ownVoteWrite: WriteID? = nil) {
     self.term = term
     self.ownVoteWrite = ownVoteWrite
-  }
-
-  mutating func recordVote(_ voter: NodeID, isGranted: Bool) {
-    guard !votes.contains(where: { $0.voter == voter }) else { return }
-    votes.append((voter, isGranted))
-  }
-
-  var grantedVotes: [NodeID] { votes.filter(\.isGranted).map(\.voter) }
-
-  func result(_ quorum: Quorum) -> VoteResult {
-    quorum.voteResult { id in votes.first { $0.voter == id }?.isGranted }
   }
 
   /// Sends a vote or pre-vote request to every other voter.

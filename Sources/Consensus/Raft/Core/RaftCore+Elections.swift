@@ -15,7 +15,8 @@ extension RaftCore {
     // because the leader may just be slow. If no leader is known at the next timeout, resolve the
     // proposals as `unknown`. Most term changes also resolve them.
     if role.leader == nil { server.abandonForwardedProposals() }
-    guard server.mayCampaign, !server.isInstallingSnapshot, server.hasSpace || server.isSoleVoter
+    guard server.mayCampaign, !server.isInstallingSnapshot, server.hasSpace || server.isSoleVoter,
+      !server.isSavingVote
     else {
       becomeFollower(server.term)
       resetElectionTimer()
@@ -26,10 +27,11 @@ extension RaftCore {
 
   private mutating func preCampaign() {
     var campaign = Campaign(term: server.term + 1)
-    campaign.deadline = server.now + server.randomizedElectionTimeout()
+    campaign.deadline = server.nextElectionDeadline()
+    campaign.election = role.election
     beginCampaign(.preCandidate(campaign))
     Campaign.requestVotes(term: server.term + 1, &server) { .preVote($0) }
-    recordVote(server.id, isGranted: true)
+    recordPreVote(server.id, isGranted: true)
   }
 
   mutating func campaign(isTransfer: Bool) {
@@ -42,29 +44,41 @@ extension RaftCore {
   /// Counts the candidate's own vote if `write` made it durable.
   ///
   /// The election timer starts only at this point, so that a slow disk does not cause repeated
-  /// elections.
+  /// elections. It also allows for the voters' writes, on the assumption that their disks are like
+  /// this node's. Otherwise rival candidates would start the next term before any vote arrived.
   mutating func countOwnVote(_ write: WriteID) {
     var isDurable = false
     _ = role.withCampaign { campaign in
       guard let voteWrite = campaign.ownVoteWrite, voteWrite <= write else { return nil }
       campaign.ownVoteWrite = nil
-      campaign.deadline = server.now + server.randomizedElectionTimeout()
+      campaign.election = Campaign.Election(start: server.now)
+      campaign.deadline = server.nextElectionDeadline(
+        allowing: server.writes.latency(at: server.now) * 2)
       isDurable = true
       return nil
     }
     if isDurable { recordVote(server.id, isGranted: true) }
   }
 
-  /// Records a vote and changes role if it decides the campaign.
-  private mutating func recordVote(_ voter: NodeID, isGranted: Bool) {
+  private mutating func recordPreVote(_ voter: NodeID, isGranted: Bool) {
     let quorum = server.configuration.quorum
-    let result = role.withCampaign { campaign in
-      campaign.recordVote(voter, isGranted: isGranted)
-      return campaign.result(quorum)
+    switch role.withCampaign({ $0.preVotes.record(voter, isGranted: isGranted, in: quorum) }) {
+    case .won: campaign(isTransfer: false)
+    case .lost: concedeElection()
+    case .pending, nil: break
+    }
+  }
+
+  /// Records a vote in the current term and changes role if it decides the election.
+  private mutating func recordVote(_ voter: NodeID, isGranted: Bool) {
+    guard let start = role.election?.start else { return }
+    let quorum = server.configuration.quorum
+    let result = role.withCampaign {
+      $0.election?.tally.record(voter, isGranted: isGranted, in: quorum)
     }
     switch result {
-    case .won: if isCandidate { becomeLeader() } else { campaign(isTransfer: false) }
-    case .lost: concedeElection()
+    case .won: becomeLeader(electionTime: server.now - start)
+    case .lost: if isCandidate { concedeElection() }
     case .pending, nil: break
     }
   }
@@ -76,10 +90,11 @@ extension RaftCore {
     becomeFollower(server.term)
   }
 
-  private mutating func becomeLeader() {
+  private mutating func becomeLeader(electionTime: Duration) {
     server.failedElections = 0
     server.effects.append(.roleChanged(.leader, server.term, leader: server.id))
-    role = .leader(Leader(&server))
+    role = .leader(
+      Leader(&server, electionTime: min(electionTime, server.options.electionTimeoutMax)))
   }
 
   /// Starts a new campaign if the current one has timed out.
@@ -124,8 +139,17 @@ extension RaftCore {
   }
 
   mutating func handle(preVote request: VoteRequest, from candidate: NodeID) {
+    // A vote that is still being saved may be about to elect another candidate.
     let isGranted =
-      request.term > server.term && !isInVoteLease && canVoteFor(request)
+      request.term > server.term && !isInVoteLease && !server.isSavingVote && canVoteFor(request)
+    // Two nodes whose pre-votes cross would both become candidates and split the vote. The node
+    // with the shorter log or the higher ID withdraws.
+    if isGranted, role.kind == .preCandidate,
+      request.last > server.log.last || candidate < server.id
+    {
+      becomeFollower(server.term)
+      resetElectionTimer()
+    }
     server.send(
       .preVoteReply(VoteReply(term: request.term, isGranted: isGranted)), to: candidate)
   }
@@ -160,8 +184,12 @@ extension RaftCore {
     return canVoteFor(request)
   }
 
-  mutating func handleVoteReply(_ reply: VoteReply, from voter: NodeID, asCandidate: Bool) {
-    guard asCandidate == self.isCandidate, role.campaignTerm == reply.term else { return }
-    recordVote(voter, isGranted: reply.isGranted)
+  mutating func handle(preVoteReply reply: VoteReply, from voter: NodeID) {
+    guard role.kind == .preCandidate, role.campaignTerm == reply.term else { return }
+    recordPreVote(voter, isGranted: reply.isGranted)
+  }
+
+  mutating func handle(voteReply reply: VoteReply, from voter: NodeID) {
+    if reply.term == server.term { recordVote(voter, isGranted: reply.isGranted) }
   }
 }

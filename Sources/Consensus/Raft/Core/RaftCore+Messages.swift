@@ -53,7 +53,7 @@ extension RaftCore {
     case .chunk(let chunk): sendStaleTermReply(to: envelope.from, chunk.epoch)
     // A voter does not advance its term when it grants a pre-vote, so its term can be lower than
     // this node's. Count the reply anyway.
-    case .preVoteReply(let reply): handleVoteReply(reply, from: envelope.from, asCandidate: false)
+    case .preVoteReply(let reply): handle(preVoteReply: reply, from: envelope.from)
     case .propose(let request): replyAsNonLeader(request, from: envelope.from, in: envelope.term)
     case .proposeReply(let reply): server.receive(reply, from: envelope.from)
     case .timeoutNow, .read, .voteReply, .appendReply, .chunkReply, .readReply, .repair,
@@ -71,10 +71,11 @@ extension RaftCore {
     let peer = envelope.from
     switch envelope.message {
     case .preVote(let request): handle(preVote: request, from: peer)
-    case .preVoteReply(let reply): handleVoteReply(reply, from: peer, asCandidate: false)
+    case .preVoteReply(let reply): handle(preVoteReply: reply, from: peer)
     case .vote(let request): handle(vote: request, from: peer)
-    case .voteReply(let reply): handleVoteReply(reply, from: peer, asCandidate: true)
+    case .voteReply(let reply): handle(voteReply: reply, from: peer)
     case .append(let request):
+      server.adoptElectionTimeout(.milliseconds(request.electionTimeoutMilliseconds))
       guard acceptLeader(peer) else { return }
       withFollower { follower, server in follower.receive(request, from: peer, &server) }
     case .appendReply(let reply):

@@ -42,7 +42,7 @@ public struct RaftCore: ~Copyable {
     }
     server = ServerState(recovered, options, seed: seed)
     server.advance(to: now)
-    server.renewVoteLease()
+    server.extendVoteLease(by: max(options.electionTimeout, ServerState.reportedLeaseMax))
     var follower = Follower(campaignAt: nil, &server)
     // A sole voter can campaign immediately, because no other node can be the leader.
     if server.isSoleVoter { follower.expireElectionTimer(at: now) }
@@ -285,17 +285,19 @@ public struct RaftCore: ~Copyable {
 
   private mutating func handleDurableWrite(_ write: WriteID) {
     guard !isHalted else { return }
+    let wasSavingVote = server.isSavingVote
     guard server.completeWrite(write) else {
       halt(.invariant("write \(write) completed but was not pending"))
       return
     }
     countOwnVote(write)
     withFollower { follower, server in
+      // The vote is sent only now, so give the candidate a full timeout to win.
+      if wasSavingVote { follower.resetElectionTimer(&server) }
       follower.clearLossRecord(&server)
       return nil
     }
     withLeader { leader, server in
-      leader.updateStallDeadline(server)
       if let reason = leader.maybeCommit(&server) { return reason }
       leader.advanceLeadershipTransfer(&server)
       return nil

@@ -3,20 +3,20 @@ import LogFormat
 /// The timeouts and flow control limits of a Raft node.
 ///
 /// The options affect performance and availability. They do not affect safety unless lease reads
-/// are enabled; see `clockDriftMax`. Members of a cluster may use different options, but their
-/// election timeouts should be similar.
+/// are enabled; see `clockDriftMax`. Members of a cluster may use different options.
 public struct RaftOptions: Hashable, Sendable {
   /// The minimum time without leader contact before a follower campaigns. Defaults to 150 ms.
   ///
-  /// The actual timeout is chosen at random between this value and twice this value. It grows after
-  /// failed elections; see `electionTimeoutMax`.
+  /// The leader raises the timeout of each member to its own timeout, and to three measured round
+  /// trips up to 2 seconds. A timer runs for a random time between one and two timeouts. The
+  /// timeout also grows after failed elections; see `electionTimeoutMax`.
   public var electionTimeout = Duration.milliseconds(150)
   /// The upper limit for the election timeout before random jitter is added. Defaults to 30
   /// seconds.
   ///
   /// The election timeout doubles after each failed election until it reaches this limit. This is
-  /// also the longest that a leader waits for a stalled write before stepping down, and the longest
-  /// that a follower waits for the reply to a forwarded proposal.
+  /// also the longest that a leader waits for a stalled write before it yields to a faster peer, and
+  /// the longest that a follower waits for the reply to a forwarded proposal.
   public var electionTimeoutMax = Duration.seconds(30)
   /// The interval between heartbeats. Must be at most half of `electionTimeout`. Defaults to 30 ms.
   public var heartbeatInterval = Duration.milliseconds(30)
@@ -43,9 +43,11 @@ public struct RaftOptions: Hashable, Sendable {
   /// dissertation 6.4.1). Leases require `checkQuorum`. Defaults to `nil`, which confirms every
   /// read with a quorum.
   ///
-  /// - Warning: Reads can be stale if clock drift exceeds this bound, or if a member restarts with
-  ///   an election timeout shorter than a lease it has granted. Disable leases on all members
-  ///   before reducing `electionTimeout`.
+  /// A lease lasts at most 150 ms from a heartbeat, whatever the election timeouts are. If the
+  /// round trip plus the heartbeat interval is longer, some or all reads are confirmed by a quorum.
+  ///
+  /// - Warning: Reads can be stale if clock drift exceeds this bound. Disable leases on all members
+  ///   before disabling `checkQuorum` on any of them.
   public var clockDriftMax: Int?
   /// The maximum size in bytes of the entries in one message. A batch that exceeds the limit is
   /// sent in a message of its own. Defaults to 1 MiB.

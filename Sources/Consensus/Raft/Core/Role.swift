@@ -66,6 +66,15 @@ extension Role {
     }
   }
 
+  /// The election in the current term that a candidate or pre-candidate can still win.
+  var election: Campaign.Election? {
+    switch self {
+    case .preCandidate(let campaign): campaign.election
+    case .candidate(let campaign): campaign.election
+    default: nil
+    }
+  }
+
   var haltReason: HaltReason? {
     switch self {
     case .halted(let halted): halted.reason

@@ -16,7 +16,7 @@ struct ServerState: ~Copyable {
   private(set) var hardState: HardState
   /// Whether `hardState` has changed since its last write was issued.
   private var isHardStateDirty = false
-  private(set) var writes: PendingWrites
+  private(set) var writes = PendingWrites()
   private(set) var log: ReplicaLog
   var lossRecord: LossRecord?
   /// Whether a snapshot is being installed. No entries may be appended during installation.
@@ -33,6 +33,9 @@ struct ServerState: ~Copyable {
   var appliedDataIndex: LogIndex = 0
   /// The number of failed elections since this node last knew a leader. Used for backoff.
   var failedElections = 0
+  /// The election timeout in effect, which the leader adapts to the measured round trips. It is at
+  /// least `options.electionTimeout`.
+  private(set) var electionTimeout: Duration
 
   /// The time until which this node denies votes, except during a leadership transfer.
   ///
@@ -40,6 +43,9 @@ struct ServerState: ~Copyable {
   /// change does not reset it. The deadline is also set at startup, because the node may have
   /// granted a lease just before restarting.
   private(set) var voteLeaseDeadline = Duration.zero
+  /// The longest vote lease that a node reports to the leader, and the shortest that it observes
+  /// at startup. This is part of the protocol, because a node may restart with other options.
+  static let reportedLeaseMax = Duration.milliseconds(150)
 
   /// The number of the latest fetch. It is stored here rather than in `Leader`, so that a late
   /// result from an earlier term cannot match a current fetch.
@@ -59,9 +65,7 @@ struct ServerState: ~Copyable {
     incarnation = recovered.incarnation
     boot = recovered.boot
     self.options = options
-    writes = PendingWrites(
-      stallTimeoutRange: min(
-        options.electionTimeout * 4, options.electionTimeoutMax)...options.electionTimeoutMax)
+    electionTimeout = options.electionTimeout
     random = SplitMix64(seed: seed)
     hardState = recovered.hardState
     log = ReplicaLog(recovered)
@@ -75,9 +79,9 @@ struct ServerState: ~Copyable {
   /// Advances the clock, ignoring backward jumps.
   mutating func advance(to now: Duration) { self.now = max(self.now, now) }
 
-  /// Extends the vote lease to one election timeout from now, if `checkQuorum` is enabled.
-  mutating func renewVoteLease() {
-    if options.checkQuorum { voteLeaseDeadline = now + options.electionTimeout }
+  /// Extends the vote lease to at least `duration` from now, if `checkQuorum` is enabled.
+  mutating func extendVoteLease(by duration: Duration) {
+    if options.checkQuorum { voteLeaseDeadline = max(voteLeaseDeadline, now + duration) }
   }
 
   /// Whether this node may start an election, which requires it to be a voter without a loss
@@ -122,11 +126,11 @@ struct ServerState: ~Copyable {
   /// - Parameters:
   ///   - term: The new term.
   ///   - awaitsReplies: True if the previous leader is known to be running. Forwarded proposals
-  ///     then wait one more election timeout for its replies, instead of ending as `unknown`.
+  ///     then wait for its replies for `operationTimeout`, instead of ending as `unknown`.
   mutating func advance(to term: Term, awaitsReplies: Bool) {
     require(term > hardState.term, "the new term must be greater than the current term")
     if awaitsReplies {
-      forwardedProposals.limitDeadlines(to: now + options.electionTimeout)
+      forwardedProposals.limitDeadlines(to: now + operationTimeout())
     } else {
       abandonForwardedProposals()
     }
@@ -142,6 +146,9 @@ struct ServerState: ~Copyable {
     hardState.vote = candidate
     isHardStateDirty = true
   }
+
+  /// Whether this node has cast a vote that is not durable yet, and has therefore not been sent.
+  var isSavingVote: Bool { writes.hardState != nil && hardState.vote != nil }
 
   /// Issues a hard state write if the term or vote has changed.
   mutating func saveHardState() {
@@ -298,13 +305,29 @@ struct ServerState: ~Copyable {
     effects.append(.resolve(id, outcome))
   }
 
-  /// Returns a timeout with exponential backoff and random jitter. The jitter makes split votes
-  /// unlikely (Raft section 5.2).
-  mutating func randomizedElectionTimeout() -> Duration {
-    var timeout = options.electionTimeout
+  // MARK: Timeouts
+
+  /// Sets the election timeout, within the limits that the options allow.
+  mutating func adoptElectionTimeout(_ timeout: Duration) {
+    electionTimeout = min(max(timeout, options.electionTimeout), options.electionTimeoutMax)
+  }
+
+  /// Returns the time to allow for an exchange with peers that includes a few consecutive writes.
+  func operationTimeout(peerLatency: Duration = .zero) -> Duration {
+    min(electionTimeout + max(writes.latency(at: now), peerLatency) * 4, options.electionTimeoutMax)
+  }
+
+  /// Returns the time at which an election timer that starts now expires.
+  ///
+  /// The timeout has exponential backoff and random jitter. The jitter makes split votes unlikely
+  /// (Raft section 5.2). The timer outlasts the vote lease, because a candidate votes for itself.
+  ///
+  /// - Parameter allowance: Additional time for the writes of other nodes.
+  mutating func nextElectionDeadline(allowing allowance: Duration = .zero) -> Duration {
+    var timeout = electionTimeout
     for _ in 0..<failedElections where timeout < options.electionTimeoutMax { timeout *= 2 }
     timeout = min(timeout, options.electionTimeoutMax)
-    return timeout
+    return max(now + min(timeout + allowance, options.electionTimeoutMax), voteLeaseDeadline)
       + Duration(attoseconds: timeout.attoseconds * Int128(random.next() % 1024) / 1024)
   }
 }

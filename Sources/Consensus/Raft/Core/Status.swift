@@ -38,6 +38,8 @@ public struct Status: Hashable, Sendable {
     public var inflightBytes: Int
     /// The file transfer in progress, if any.
     public var transfer: OutgoingTransfer?
+    /// The smoothed round-trip time of heartbeats, or `nil` if none has been measured.
+    public var roundTrip: Duration?
   }
 
   /// This node's ID.
@@ -71,6 +73,8 @@ public struct Status: Hashable, Sendable {
   public var lossRecord: LossRecord?
   /// The progress of every other member. Empty unless this node is the leader.
   public var peers: [Peer]
+  /// The election timeout in effect, after adaptation to the measured round trips.
+  public var electionTimeout: Duration
 
   /// The current term.
   public var term: Term { hardState.term }
@@ -117,7 +121,8 @@ extension RaftCore {
       compacted: log.compacted, snapshot: log.snapshot?.position, applied: log.applied,
       commit: log.commit, leaderCommit: leaderCommit,
       durable: log.durable, last: log.last,
-      configuration: log.configurations.latest, lossRecord: server.lossRecord, peers: peers)
+      configuration: log.configurations.latest, lossRecord: server.lossRecord, peers: peers,
+      electionTimeout: server.electionTimeout)
   }
 }
 
@@ -137,12 +142,16 @@ extension Status.Peer {
     }
     inflightMessages = progress.inflights.count
     inflightBytes = progress.inflights.bytes
+    roundTrip = progress.roundTrip
   }
 }
 
 extension RaftCore {
   /// The log index of the active configuration.
   public var configurationIndex: LogIndex { server.log.configurations.latest.index }
+
+  /// The time to allow for an exchange with peers that includes a few consecutive writes.
+  package var operationTimeout: Duration { server.operationTimeout() }
 
   /// The number of members in the active configuration.
   package var memberCount: Int { server.configuration.members.count }

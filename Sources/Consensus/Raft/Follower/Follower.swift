@@ -36,7 +36,7 @@ struct Follower: ~Copyable {
 
   /// Creates a follower that campaigns at `deadline`, or after an election timeout if it is `nil`.
   init(campaignAt deadline: Duration?, _ server: inout ServerState) {
-    electionDeadline = deadline ?? server.now + server.randomizedElectionTimeout()
+    electionDeadline = deadline ?? server.nextElectionDeadline()
   }
 
   var deadline: Duration {
@@ -44,7 +44,7 @@ struct Follower: ~Copyable {
   }
 
   mutating func resetElectionTimer(_ server: inout ServerState) {
-    electionDeadline = server.now + server.randomizedElectionTimeout()
+    electionDeadline = server.nextElectionDeadline()
   }
 
   /// Makes the follower campaign on the next `Event.deadline`.
@@ -59,7 +59,7 @@ struct Follower: ~Copyable {
       epoch = ReplicationEpoch()
       server.effects.append(.roleChanged(.follower, server.term, leader: leader))
     }
-    server.renewVoteLease()
+    server.extendVoteLease(by: server.electionTimeout)
     isLeaderReachable = true
     server.failedElections = 0
     resetElectionTimer(&server)
@@ -86,7 +86,14 @@ struct Follower: ~Copyable {
     leaderCommit = max(leaderCommit ?? 0, request.commit)
     var reply = AppendReply(
       .bootMismatch, epoch: ReplicationEpoch(addedAt: request.epoch.addedAt, boot: server.boot),
-      round: request.round, voteLease: server.voteLeaseDeadline - server.now)
+      round: request.round)
+    // While the hard state is being written, the reply is held and would overstate the round trip.
+    if let sentAt = request.sentAt, server.writes.hardState == nil {
+      reply.timing = HeartbeatTiming(
+        sentAt: sentAt,
+        voteLease: min(server.voteLeaseDeadline - server.now, ServerState.reportedLeaseMax),
+        writeLatency: server.writes.latency(at: server.now))
+    }
     guard request.epoch.boot == server.boot else {
       server.send(.appendReply(reply), to: leader)
       return nil
@@ -259,7 +266,7 @@ struct Follower: ~Copyable {
     }
     // If the leader cannot confirm the read within one election timeout, it sends a rejection. Wait
     // for two timeouts, so that the rejection has time to arrive.
-    reads.append(PendingRead(id: id, deadline: server.now + server.options.electionTimeout * 2))
+    reads.append(PendingRead(id: id, deadline: server.now + server.electionTimeout * 2))
     server.send(.read(ReadRequest(id: id, boot: server.boot)), to: leader)
   }
 

@@ -3,7 +3,7 @@ import LogFormat
 /// A leadership transfer in progress (Raft dissertation 3.10).
 ///
 /// The leader rejects proposals during the transfer. The transfer completes when the leader steps
-/// down, or is aborted after one election timeout.
+/// down, or is aborted after one election timeout plus the time for the writes that it needs.
 struct LeadershipTransfer {
   let id: RequestID
   let target: NodeID
@@ -24,8 +24,8 @@ extension Leader {
       server.resolve(id, .rejected(.noSuchVoter(target)))
       return
     }
-    transfer = LeadershipTransfer(
-      id: id, target: target, deadline: server.now + server.options.electionTimeout)
+    let timeout = server.operationTimeout(peerLatency: progress(of: target)?.writeLatency ?? .zero)
+    transfer = LeadershipTransfer(id: id, target: target, deadline: server.now + timeout)
     advanceLeadershipTransfer(&server)
   }
 

@@ -34,12 +34,9 @@ extension Leader {
     of next: Configuration, _ server: borrowing ServerState
   ) throws(ConfigurationError) {
     guard server.options.checkQuorum else { return }
-    let now = server.now
-    let timeout = server.options.electionTimeout
     // New members have no `Progress` yet and are assumed to be reachable.
-    let unreachable = peers.filter {
-      next.quorum.contains($0.id) && now - $0.lastContact >= timeout
-    }.map(\.id)
+    let unreachable = peers.filter { next.quorum.contains($0.id) && !isResponsive($0, server) }
+      .map(\.id)
     guard next.quorum.voteResult({ !unreachable.contains($0) }) != .won else { return }
     let names = unreachable.map { "\($0)" }.joined(separator: ", ")
     throw ConfigurationError(
@@ -113,7 +110,7 @@ extension Leader {
       let last = server.log.last.index
       var catchUp =
         peers[i].catchUp
-        ?? CatchUp(to: last, at: server.now, within: server.options.electionTimeout)
+        ?? CatchUp(to: last, at: server.now, within: server.electionTimeout)
       let isReady = catchUp.update(peers[i].match, last: last, at: server.now)
       peers[i].catchUp = catchUp
       if isReady { ready = ready ?? member }
@@ -133,8 +130,7 @@ extension Leader {
   /// among the voters heard from within the last election timeout. Returns `nil` if there is none.
   func successor(_ server: borrowing ServerState) -> NodeID? {
     let current = configuration.configuration
-    let cutoff = server.now - server.options.electionTimeout
-    return peers.filter { current.isVoter($0.id) && $0.lastContact >= cutoff }
+    return peers.filter { current.isVoter($0.id) && isResponsive($0, server) }
       .max { $0.match < $1.match }?.id
   }
 }

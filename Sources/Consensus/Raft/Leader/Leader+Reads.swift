@@ -27,8 +27,7 @@ extension Leader {
   /// The reads stay queued while an earlier batch of reads is being confirmed, and until the leader
   /// has committed an entry in its term.
   mutating func startReads(_ server: inout ServerState) {
-    guard hasCommittedInTerm(server), reads.startBatch(commit: server.log.commit, at: server.now)
-    else { return }
+    guard hasCommittedInTerm(server), reads.startBatch(commit: server.log.commit) else { return }
     for i in peers.indices { sendHeartbeat(i, &server) }
     finishReads(&server)
   }
@@ -45,17 +44,15 @@ extension Leader {
     return UInt64(server.now.nanoseconds) < expiry ?? 0
   }
 
-  /// Records when the vote lease that a follower reported in `reply` expires on the leader's clock.
+  /// Records when the vote lease that a follower reported expires on the leader's clock.
   ///
-  /// The leader must not overestimate the lease. It therefore measures the lease from the start of
-  /// the heartbeat round, which is before the follower replied, and shortens the lease to allow for
-  /// the maximum clock drift.
-  mutating func recordVoteLease(_ i: Int, _ reply: AppendReply, _ server: borrowing ServerState) {
-    guard let drift = server.options.clockDriftMax, let start = reads.startTime(of: reply.round)
-    else {
-      return
-    }
-    let lease = min(reply.voteLease, server.options.electionTimeoutMax)
+  /// The leader must not overestimate the lease. It therefore measures the lease from the time at
+  /// which it sent the heartbeat, and shortens the lease to allow for the maximum clock drift.
+  mutating func recordVoteLease(
+    _ i: Int, _ timing: HeartbeatTiming, _ server: borrowing ServerState
+  ) {
+    guard let drift = server.options.clockDriftMax else { return }
+    let (start, lease) = (timing.sentAt, min(timing.voteLease, ServerState.reportedLeaseMax))
     peers[i].voteLeaseDeadline = max(
       peers[i].voteLeaseDeadline, start + lease * 1000 / (1000 + drift))
   }
@@ -75,13 +72,13 @@ extension Leader {
   mutating func expireReads(_ server: inout ServerState) {
     guard let deadline = readDeadline(server), server.now >= deadline else { return }
     let expired = reads.removeAll(
-      before: server.now - server.options.electionTimeout + .nanoseconds(1))
+      before: server.now - server.electionTimeout + .nanoseconds(1))
     for reader in expired { rejectRead(reader, .timedOut, &server) }
     startReads(&server)
   }
 
   func readDeadline(_ server: borrowing ServerState) -> Duration? {
-    reads.oldestArrival.map { $0 + server.options.electionTimeout }
+    reads.oldestArrival.map { $0 + server.electionTimeout }
   }
 
   mutating func finishReads(_ server: inout ServerState) {

@@ -80,7 +80,7 @@ extension Leader {
     let request = AppendRequest(
       previous: previous, entries: slice, commit: server.log.commit, epoch: peers[i].epoch,
       firstContactIndex: peers[i].firstContactIndex, acknowledged: peers[i].acknowledged,
-      round: reads.round)
+      round: reads.round, electionTimeoutMilliseconds: peers[i].electionTimeoutMilliseconds)
     if let slice { peers[i].recordSent(slice) }
     peers[i].sentCommit = server.log.commit
     server.send(.append(request), to: peers[i].id)
@@ -104,11 +104,12 @@ extension Leader {
   /// Sends the periodic heartbeat and retries a stalled file transfer.
   mutating func handleHeartbeatTimer(_ i: Int, _ server: inout ServerState) {
     switch peers[i].state {
-    case .probing, .replicating: sendHeartbeat(i, &server)
+    case .probing, .replicating: sendHeartbeat(i, isTimed: true, &server)
     case .sendingFile(var outgoing):
-      outgoing.retryIfStuck(server.options)
+      let timeout = Duration.milliseconds(peers[i].electionTimeoutMilliseconds)
+      outgoing.retryIfStuck(server.options, electionTimeout: timeout)
       peers[i].updateFileTransfer(outgoing)
-      sendHeartbeat(i, &server)
+      sendHeartbeat(i, isTimed: true, &server)
       replicate(i, &server)
     }
   }
@@ -117,7 +118,7 @@ extension Leader {
   ///
   /// The request's previous index is `next - 1`. If an earlier message with entries was lost, the
   /// follower fails the consistency check, and its rejection makes the leader resend the entries.
-  mutating func sendHeartbeat(_ i: Int, _ server: inout ServerState) {
+  mutating func sendHeartbeat(_ i: Int, isTimed: Bool = false, _ server: inout ServerState) {
     // If the previous entry was compacted, use the last entry that the follower acknowledged before
     // it restarted, to check that it still has that entry. If there is no such entry, use index 0,
     // which matches every log.
@@ -126,7 +127,8 @@ extension Leader {
     let request = AppendRequest(
       previous: previous, commit: server.log.commit, epoch: peers[i].epoch,
       firstContactIndex: peers[i].firstContactIndex, acknowledged: peers[i].acknowledged,
-      round: reads.round)
+      round: reads.round, electionTimeoutMilliseconds: peers[i].electionTimeoutMilliseconds,
+      sentAt: isTimed ? server.now : nil)
     if case .replicating = peers[i].state { peers[i].sentCommit = server.log.commit }
     server.send(.append(request), to: peers[i].id)
   }
@@ -197,7 +199,7 @@ extension Leader {
       return nil
     }
     peers[i].lastContact = server.now
-    recordVoteLease(i, reply, server)
+    if let timing = reply.timing { record(timing, from: i, server) }
     recordReadAck(i, round: reply.round, &server)
     switch reply.result {
     case .matched(let index): return handleMatch(i, index, &server)

@@ -43,11 +43,12 @@ struct Leader: ~Copyable {
   /// The time of the scheduled commit index broadcast, if any.
   var commitDeadline: Duration?
   var quorumDeadline: Duration
-  /// The time at which the oldest pending local write counts as stalled.
-  var stallDeadline: Duration?
 
   /// Starts leading the current term by appending and replicating a no-op entry.
-  init(_ server: inout ServerState) {
+  ///
+  /// `electionTime` is how long the votes took to arrive. The leader has not measured a round trip
+  /// yet, so it allows at least that long for the first replies.
+  init(_ server: inout ServerState, electionTime: Duration) {
     term = server.term
     noopIndex = server.log.last.index + 1
     configuration = server.log.configurations.latest
@@ -56,7 +57,8 @@ struct Leader: ~Copyable {
       Progress($0.id, next: server.log.last.index + 1, addedAt: 0, at: server.now)
     }
     heartbeatDeadline = server.now + server.options.heartbeatInterval
-    quorumDeadline = server.now + server.options.electionTimeout
+    quorumDeadline = server.now + max(server.electionTimeout, electionTime * 2)
+    updateElectionTimeouts(&server)
     append(1, bytes: Self.internalEntryBytes, from: .noop, &server)
     replicateAll(&server)
   }
@@ -64,11 +66,10 @@ struct Leader: ~Copyable {
   /// The nominal size of a no-op or configuration entry. Used only for flow control.
   static let internalEntryBytes = 128
 
-  /// The time at which the next timer fires. Reads have no timer of their own, so they may expire
-  /// up to one heartbeat interval late.
+  /// The time at which the next timer fires. Reads and slow writes have no timer of their own, so
+  /// they may be noticed up to one heartbeat interval late.
   var deadline: Duration {
     var earliest = min(heartbeatDeadline, quorumDeadline)
-    if let stallDeadline { earliest = min(earliest, stallDeadline) }
     if let commitDeadline { earliest = min(earliest, commitDeadline) }
     if let transfer { earliest = min(earliest, transfer.deadline) }
     for peer in peers {
@@ -151,7 +152,6 @@ struct Leader: ~Copyable {
       configurations: configurations)
     let minPeerMatch = peers.reduce(LogIndex.max) { min($0, $1.match) }
     server.append(slice, from: origin, minPeerMatch: minPeerMatch)
-    updateStallDeadline(server)
   }
 
   // MARK: Commitment
@@ -210,53 +210,24 @@ struct Leader: ~Copyable {
     if let transfer, now >= transfer.deadline { abortLeadershipTransfer(&server) }
     if now >= quorumDeadline {
       let lastContact = server.options.checkQuorum ? lastContactWithQuorum(server) : now
-      guard now - lastContact < server.options.electionTimeout else { return .quorumLost }
-      quorumDeadline = lastContact + server.options.electionTimeout
+      guard now - lastContact < server.electionTimeout else { return .quorumLost }
+      quorumDeadline = lastContact + server.electionTimeout
     }
-    updateStallDeadline(server)
-    if let stallDeadline, now >= stallDeadline { return .diskStalled }
+    if let successor = fasterSuccessor(server) { return .diskStalled(successor: successor) }
     expireReads(&server)
     sendDueChunks(&server)
     if let commitDeadline, now >= commitDeadline { broadcastCommit(&server) }
     if now >= heartbeatDeadline {
       heartbeatDeadline = now + server.options.heartbeatInterval
-      if server.options.clockDriftMax != nil { reads.advanceRound(at: now) }
+      updateElectionTimeouts(&server)
       for i in peers.indices { handleHeartbeatTimer(i, &server) }
       return promoteCaughtUpLearner(&server)
     }
     return nil
   }
 
-  /// Returns the time of the last contact with a quorum (Raft dissertation 6.2).
-  private func lastContactWithQuorum(_ server: borrowing ServerState) -> Duration {
-    let now = server.now
-    // `agreedIndex` returns the highest value that a quorum has reached, here a timestamp.
-    let agreed = quorum.agreedIndex { id in
-      let lastContact = id == server.id ? now : progress(of: id)?.lastContact ?? .zero
-      return UInt64(lastContact.nanoseconds)
-    }
-    return .nanoseconds(Int64(agreed ?? 0))
-  }
-
-  /// Updates the time at which the leader steps down if its oldest pending write has not completed.
-  ///
-  /// A leader with a stalled disk blocks all of its clients (hashicorp/raft#503). A sole voter has
-  /// no deadline, because no other node can take over.
-  mutating func updateStallDeadline(_ server: borrowing ServerState) {
-    let isOnlyVoter = quorum.voteResult { $0 == server.id ? true : nil } == .won
-    stallDeadline = isOnlyVoter ? nil : server.writes.stallDeadline
-  }
-
   // MARK: Peers
 
   func peerIndex(of id: NodeID) -> Int? { peers.firstIndex { $0.id == id } }
   func progress(of id: NodeID) -> Progress? { peerIndex(of: id).map { peers[$0] } }
-}
-
-extension Duration {
-  /// The duration in nanoseconds, rounded down. Negative durations are clamped to 0.
-  var nanoseconds: Int64 {
-    let (seconds, attoseconds) = components
-    return max(0, seconds * 1_000_000_000 + attoseconds / 1_000_000_000)
-  }
 }

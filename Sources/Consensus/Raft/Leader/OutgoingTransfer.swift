@@ -80,11 +80,11 @@ struct OutgoingTransfer: Hashable {
   /// If the follower has acknowledged the entire file but has not reported installing it, this
   /// rewinds by one chunk. A follower that failed to install the file replies to that chunk with
   /// offset 0, so the next retry starts from the beginning.
-  mutating func retryIfStuck(_ options: RaftOptions) {
+  mutating func retryIfStuck(_ options: RaftOptions, electionTimeout: Duration) {
     defer { isInstalling = false }
     guard !isInstalling else { return }
     stalledHeartbeats += 1
-    let limit = max(retryHeartbeats, Int(options.electionTimeout / options.heartbeatInterval))
+    let limit = max(retryHeartbeats, Int(electionTimeout / options.heartbeatInterval))
     guard stalledHeartbeats > limit else { return }
     retryHeartbeats = min(2 * limit, Int(Self.retryTimeoutMax / options.heartbeatInterval))
     stalledHeartbeats = 0

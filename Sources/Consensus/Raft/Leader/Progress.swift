@@ -34,6 +34,12 @@ struct Progress {
   /// The time of the last replication reply or partially received message from the follower.
   /// Initially, this is the time at which the leader started tracking the follower.
   var lastContact: Duration
+  /// The smoothed round-trip time of heartbeats, or `nil` before the first measurement.
+  var roundTrip: Duration?
+  /// The write latency that the follower last reported.
+  var writeLatency: Duration?
+  /// The election timeout that the leader sends to the follower.
+  var electionTimeoutMilliseconds: UInt32 = 0
   /// The latest ReadIndex round that the follower has acknowledged.
   var confirmedRound: UInt64 = 0
   /// The time, on the leader's clock, until which the follower denies votes to other candidates.

@@ -18,9 +18,6 @@ struct ReadIndexQueue {
 
   /// The number of the most recently started round.
   private(set) var round: UInt64 = 0
-  /// The start times of recent rounds, oldest first.
-  private var roundStartTimes: [Duration] = []
-  private static let roundHistoryMax = 64
   /// The round being confirmed, the commit index at its start, and its reads in arrival order.
   private var inflight: (round: UInt64, index: LogIndex, readers: [PendingRead])?
   /// Reads waiting for the next round, in arrival order.
@@ -59,30 +56,12 @@ struct ReadIndexQueue {
   /// Starts a round for the queued reads, unless there are none or a batch is already in flight.
   ///
   /// - Returns: Whether a round was started. If so, the caller must send heartbeats.
-  mutating func startBatch(commit: LogIndex, at now: Duration) -> Bool {
+  mutating func startBatch(commit: LogIndex) -> Bool {
     guard inflight == nil, !queued.isEmpty else { return false }
-    advanceRound(at: now)
+    round += 1
     inflight = (round, commit, queued)
     queued = []
     return true
-  }
-
-  /// Starts a new round and records its start time. If lease reads are enabled, the leader also
-  /// calls this at each heartbeat interval, so that the replies extend its lease.
-  mutating func advanceRound(at now: Duration) {
-    round += 1
-    roundStartTimes.append(now)
-    if roundStartTimes.count > Self.roundHistoryMax {
-      roundStartTimes.removeFirst(Self.roundHistoryMax / 2)
-    }
-  }
-
-  /// Returns the start time of `round`, or `nil` if the round is unknown or too old.
-  func startTime(of round: UInt64) -> Duration? {
-    guard round > 0, round <= self.round, self.round - round < roundStartTimes.count else {
-      return nil
-    }
-    return roundStartTimes[roundStartTimes.count - 1 - Int(self.round - round)]
   }
 
   /// Records that a quorum has acknowledged `round`.

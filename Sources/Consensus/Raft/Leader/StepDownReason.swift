@@ -4,11 +4,9 @@ public import LogFormat
 public enum StepDownReason: Hashable, Sendable {
   /// The leader had no contact with a quorum for an election timeout.
   case quorumLost
-  /// A local write stalled.
-  ///
-  /// A write counts as stalled after four times the election timeout or four times the recent peak
-  /// write latency, whichever is greater, but at the latest after `RaftOptions.electionTimeoutMax`.
-  case diskStalled
+  /// A local write has been pending for four election timeouts, and a quorum of peers writes at
+  /// least four times as fast. `successor` is the most up-to-date of those peers.
+  case diskStalled(successor: NodeID)
   /// The leader committed its own removal or demotion. `successor` is the most up-to-date reachable
   /// voter, if any.
   case removed(successor: NodeID?)
@@ -22,9 +20,9 @@ public enum StepDownReason: Hashable, Sendable {
   /// The node that should receive TimeoutNow, if any.
   var successor: NodeID? {
     switch self {
-    case .quorumLost, .diskStalled, .uncommittedEntryCorrupt, .rolledBack: nil
+    case .quorumLost, .uncommittedEntryCorrupt, .rolledBack: nil
     case .removed(let successor): successor
-    case .entryLost(let successor): successor
+    case .entryLost(let successor), .diskStalled(let successor): successor
     }
   }
 }
@@ -34,7 +32,7 @@ extension StepDownReason: CustomStringConvertible {
   public var description: String {
     switch self {
     case .quorumLost: "no contact with a quorum for an election timeout"
-    case .diskStalled: "a disk write stalled"
+    case .diskStalled(let successor): "a disk write stalled, and node \(successor) writes faster"
     case .uncommittedEntryCorrupt(let index):
       "entry \(index) is corrupt and was never committed, so the log was truncated before it"
     case .rolledBack: "the data directory was rolled back"

@@ -17,7 +17,7 @@ extension WriteID: CustomStringConvertible {
   public var description: String { "W\(rawValue)" }
 }
 
-/// Tracks writes that have been issued but are not yet durable, and detects disk stalls.
+/// Tracks writes that have been issued but are not yet durable, and measures their latency.
 ///
 /// Invariants:
 /// - Writes complete in the order they were issued.
@@ -40,18 +40,14 @@ package struct PendingWrites {
   /// The total size of the entries in pending writes.
   package private(set) var bytes = 0
 
-  private let stallTimeoutRange: ClosedRange<Duration>
-  /// The peak latency of recent writes. Decays by one eighth with each completion.
+  /// The peak latency of recent writes. Halves with each completion.
   private var recentLatency = Duration.zero
   private var lastCompletionTime = Duration.zero
 
   package var isEmpty: Bool { completedCount == writes.count }
   private var pending: ArraySlice<Write> { writes[completedCount...] }
 
-  /// Creates an empty tracker whose stall timeout adapts to disk latency within the given range.
-  package init(stallTimeoutRange: ClosedRange<Duration>) {
-    self.stallTimeoutRange = stallTimeoutRange
-  }
+  package init() {}
 
   package mutating func issue(last: LogIndex?, bytes: Int, at now: Duration) -> WriteID {
     lastID.rawValue += 1
@@ -97,28 +93,22 @@ package struct PendingWrites {
     return (true, last == 0 ? nil : last)
   }
 
-  // MARK: Stalls
+  // MARK: Latency
 
-  /// The time at which the oldest pending write counts as stalled, or `nil` if none is pending.
+  /// Returns how long the oldest pending write has been in progress, or zero if none is pending.
   ///
-  /// Every completion restarts the timeout, so a long queue that makes progress is not a stall.
-  package var stallDeadline: Duration? {
-    pending.first.map { max($0.issuedAt, lastCompletionTime) + stallTimeout }
+  /// Every completion restarts the count, so a long queue that makes progress is not a stall.
+  package func timeWithoutProgress(at now: Duration) -> Duration {
+    pending.first.map { now - max($0.issuedAt, lastCompletionTime) } ?? .zero
   }
 
-  /// How long a write may take before it counts as stalled.
-  ///
-  /// The timeout is four times the recent peak latency, clamped to `stallTimeoutRange`, so that a
-  /// consistently slow disk is given more time.
-  private var stallTimeout: Duration {
-    min(max(recentLatency * 4, stallTimeoutRange.lowerBound), stallTimeoutRange.upperBound)
+  /// Returns the peak latency of recent writes, including the write in progress.
+  package func latency(at now: Duration) -> Duration {
+    max(recentLatency, timeWithoutProgress(at: now))
   }
 
-  /// Updates the latency estimate. Samples are clamped to the current timeout so that one long hang
-  /// does not inflate the estimate.
   private mutating func recordLatency(_ latency: Duration) {
     // Use a shift, because dividing a `Duration` would dominate the cost of this path.
-    let eighth = Duration(attoseconds: recentLatency.attoseconds >> 3)
-    recentLatency = max(recentLatency - eighth, min(latency, stallTimeout))
+    recentLatency = max(Duration(attoseconds: recentLatency.attoseconds >> 1), latency)
   }
 }

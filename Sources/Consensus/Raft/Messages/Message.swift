@@ -137,11 +137,17 @@ public struct AppendRequest: Hashable, Sendable {
   public var acknowledged: LogPosition?
   /// The leader's latest ReadIndex round (Raft dissertation 6.4).
   public var round: UInt64
+  /// The election timeout that the leader has chosen for the follower. The follower uses its
+  /// configured timeout if that is longer.
+  public var electionTimeoutMilliseconds: UInt32
+  /// The time on the leader's clock, if this is a periodic heartbeat. See `HeartbeatTiming`.
+  public var sentAt: Duration?
 
   /// Creates a request. Omit `entries` to create a heartbeat.
   public init(
     previous: LogPosition, entries: LogSlice? = nil, commit: LogIndex, epoch: ReplicationEpoch,
-    firstContactIndex: LogIndex = 0, acknowledged: LogPosition? = nil, round: UInt64 = 0
+    firstContactIndex: LogIndex = 0, acknowledged: LogPosition? = nil, round: UInt64 = 0,
+    electionTimeoutMilliseconds: UInt32 = 0, sentAt: Duration? = nil
   ) {
     self.previous = previous
     self.entries = entries
@@ -150,6 +156,26 @@ public struct AppendRequest: Hashable, Sendable {
     self.firstContactIndex = firstContactIndex
     self.acknowledged = acknowledged
     self.round = round
+    self.electionTimeoutMilliseconds = electionTimeoutMilliseconds
+    self.sentAt = sentAt
+  }
+}
+
+/// The measurements that a follower returns for a periodic heartbeat.
+public struct HeartbeatTiming: Hashable, Sendable {
+  /// `AppendRequest.sentAt`, from which the leader computes the round-trip time.
+  public var sentAt: Duration
+  /// How long the follower will deny votes to other candidates, except during a leadership transfer
+  /// (Raft dissertation 6.4.1).
+  public var voteLease: Duration
+  /// The peak latency of the follower's recent writes, including a write that is in progress.
+  public var writeLatency: Duration
+
+  /// Creates the measurements. A negative `voteLease` is clamped to zero.
+  public init(sentAt: Duration, voteLease: Duration, writeLatency: Duration) {
+    self.sentAt = sentAt
+    self.voteLease = max(voteLease, .zero)
+    self.writeLatency = writeLatency
   }
 }
 
@@ -179,18 +205,17 @@ public struct AppendReply: Hashable, Sendable {
   public var epoch: ReplicationEpoch
   /// The ReadIndex round, echoed from the request, or 0 if this reply confirms no round.
   public var round: UInt64
-  /// How long the follower will deny votes to other candidates, except during a leadership transfer
-  /// (Raft dissertation 6.4.1).
-  public var voteLease: Duration
+  /// The measurements, if the request was a periodic heartbeat and this reply was sent at once.
+  public var timing: HeartbeatTiming?
 
-  /// Creates a reply. A negative `voteLease` is clamped to zero.
+  /// Creates a reply.
   public init(
-    _ result: Result, epoch: ReplicationEpoch, round: UInt64 = 0, voteLease: Duration = .zero
+    _ result: Result, epoch: ReplicationEpoch, round: UInt64 = 0, timing: HeartbeatTiming? = nil
   ) {
     self.result = result
     self.epoch = epoch
     self.round = round
-    self.voteLease = max(voteLease, .zero)
+    self.timing = timing
   }
 }
 

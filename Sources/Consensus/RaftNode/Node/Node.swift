@@ -363,6 +363,8 @@ package struct Node: ~Copyable {
 
 extension Node {
   package var term: Term { core.term }
+  /// The time to allow for an exchange with peers that includes a few consecutive writes.
+  package var operationTimeout: Duration { core.operationTimeout }
   package var roleKind: RoleKind { core.roleKind }
   /// The loss record, which is set while this node may have lost acknowledged entries.
   package var lossRecord: LossRecord? { core.lossRecord }

@@ -159,6 +159,9 @@ extension ByteWriter {
     position(request.acknowledged ?? LogPosition())
     u64(request.round)
     u64(request.entries?.last ?? 0)
+    u32(request.electionTimeoutMilliseconds)
+    u8(request.sentAt == nil ? 0 : 1)
+    if let sentAt = request.sentAt { duration(sentAt) }
   }
 
   private mutating func appendReply(_ reply: AppendReply) {
@@ -179,7 +182,13 @@ extension ByteWriter {
     }
     epoch(reply.epoch)
     u64(reply.round)
-    let (seconds, attoseconds) = reply.voteLease.components
+    u8(reply.timing == nil ? 0 : 1)
+    guard let timing = reply.timing else { return }
+    for value in [timing.sentAt, timing.voteLease, timing.writeLatency] { duration(value) }
+  }
+
+  private mutating func duration(_ duration: Duration) {
+    let (seconds, attoseconds) = duration.components
     u64(UInt64(clamping: seconds * 1_000_000_000 + attoseconds / 1_000_000_000))
   }
 

@@ -8,11 +8,11 @@ package import Raft
 /// them. Every byte is covered by a checksum, and every length is checked before memory is
 /// allocated.
 ///
-/// Integers are little-endian, and are u64 unless noted otherwise.
+/// Integers are little-endian, and are u64 unless noted otherwise. Times are in nanoseconds.
 ///
 ///     offset size
 ///          0    4  CRC32C of bytes 4 ..< 40 + n
-///          4    1  version: 3
+///          4    1  version: 4
 ///          5    1  kind (see below)
 ///          6    2  reserved, zero
 ///          8    8  sender ID
@@ -30,9 +30,11 @@ package import Raft
 ///      4 vote reply      same as pre-vote reply
 ///      5 append          previous position, commit index, epoch,                   batches
 ///                        first contact index, acknowledged position?,
-///                        read round, last index or 0
-///      6 append reply    u8 result, result fields, epoch, read round,
-///                        vote lease in nanoseconds
+///                        read round, last index or 0,
+///                        u32 election timeout in milliseconds, u8 is timed,
+///                        if timed: leader's time
+///      6 append reply    u8 result, result fields, epoch, read round, u8 is timed,
+///                        if timed: leader's time, vote lease, write latency
 ///      7 snapshot        snapshot, offset, epoch, first contact index, u32 CRC32C  chunk
 ///      8 chunk reply     UID, bytes received?, epoch
 ///      9 timeout now
@@ -54,7 +56,7 @@ package import Raft
 ///               configuration, UID, file size
 ///     segment   UID, position before the first entry, last position, file size, u32 digest
 package struct Packet: Sendable {
-  static let version: UInt8 = 3
+  static let version: UInt8 = 4
   static let headerBytes = 40
   /// The size limit for the fields of a message. The largest field is a configuration.
   static let fieldBytesMax = 2 << 20

@@ -25,6 +25,11 @@ struct PacketReader: ~Escapable {
   private mutating func size() throws(FormatError) -> Int { Int(try reader.counter()) }
 
   @_lifetime(self: copy self)
+  private mutating func duration() throws(FormatError) -> Duration {
+    .nanoseconds(Int64(try reader.counter()))
+  }
+
+  @_lifetime(self: copy self)
   private mutating func position() throws(FormatError) -> LogPosition {
     LogPosition(term: try reader.counter(), index: try reader.counter())
   }
@@ -64,7 +69,10 @@ struct PacketReader: ~Escapable {
     let acknowledged = try position()
     request.acknowledged = isAcknowledged ? acknowledged : nil
     request.round = try reader.u64()
-    return (request, try reader.counter())
+    let last = try reader.counter()
+    request.electionTimeoutMilliseconds = try reader.u32()
+    if try flag() { request.sentAt = try duration() }
+    return (request, last)
   }
 
   @_lifetime(self: copy self)
@@ -82,9 +90,12 @@ struct PacketReader: ~Escapable {
     case .busy: result = .busy
     case .entryLost: result = .entryLost(try reader.counter())
     }
-    return AppendReply(
-      result, epoch: try epoch(), round: try reader.u64(),
-      voteLease: .nanoseconds(Int64(try reader.counter())))
+    var reply = AppendReply(result, epoch: try epoch(), round: try reader.u64())
+    if try flag() {
+      reply.timing = HeartbeatTiming(
+        sentAt: try duration(), voteLease: try duration(), writeLatency: try duration())
+    }
+    return reply
   }
 
   @_lifetime(self: copy self)

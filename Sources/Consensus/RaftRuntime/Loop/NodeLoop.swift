@@ -13,8 +13,8 @@ import RaftNode
 ///   the node, the remaining effects and events are dropped.
 /// - The event loop never blocks. Blocking work runs on a lane and reports back with an event.
 final class NodeLoop: NodeContext, @unchecked Sendable {
-  /// How long a graceful shutdown waits for pending requests.
-  private static let drainTimeout = Duration.seconds(1)
+  /// How long a graceful shutdown waits for pending requests, unless the node is known to be slow.
+  private static let drainTimeoutMin = Duration.seconds(1)
 
   private(set) var stage = NodeStage.idle
   let proposals: ProposalPipeline
@@ -279,15 +279,16 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     isStopping = true
     guard let member = stage.member else { return finish(nil) }
     proposals.close()
-    let timeout = options.node.raft.electionTimeout
+    let timeout = member.node.operationTimeout
+    let drainTimeout = max(timeout, Self.drainTimeoutMin)
     guard let successor = member.node.status.successor else {
-      return closeWhenDrained(until: host.now + Self.drainTimeout)
+      return closeWhenDrained(until: host.now + drainTimeout)
     }
     member.membership.transferLeadership(to: successor) { [self] _ in
       // Followers forward proposals to this node until they learn of the new term. If it closed its
       // connections now, the outcome of those proposals would be unknown.
       host.execute(at: host.now + timeout) { [self] in
-        closeWhenDrained(until: host.now + Self.drainTimeout)
+        closeWhenDrained(until: host.now + drainTimeout)
       }
     }
   }

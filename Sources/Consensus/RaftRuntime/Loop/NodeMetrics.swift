@@ -7,6 +7,7 @@ import RaftNode
 /// A node's swift-metrics instruments. They are write-only and never affect the node's behavior.
 struct NodeMetrics {
   private let term: Gauge
+  private let electionTimeout: Gauge
   private let isLeader: Gauge
   private let hasLeader: Gauge
   private let indices: [(gauge: Gauge, value: (Status) -> LogIndex)]
@@ -45,6 +46,7 @@ struct NodeMetrics {
     self.nodeDimension = node
     self.factory = factory
     term = gauge("term")
+    electionTimeout = gauge("election_timeout_seconds")
     isLeader = gauge("is_leader")
     hasLeader = gauge("has_leader")
     indices = [
@@ -77,6 +79,7 @@ struct NodeMetrics {
 
   mutating func record(_ status: Status, _ storage: StorageStatus) {
     term.record(status.hardState.term)
+    electionTimeout.record(status.electionTimeout / .seconds(1))
     isLeader.record(status.role == .leader ? 1 : 0)
     hasLeader.record(status.leader == nil ? 0 : 1)
     for (gauge, value) in indices { gauge.record(value(status)) }
