@@ -44,8 +44,6 @@ package final class SimulatedHost: NodeHost {
   private static let microsecond: UInt64 = 1000
   /// The delay between connection attempts, in nanoseconds.
   private static let reconnectDelay: UInt64 = 20_000_000
-  /// The one-way network delay, in nanoseconds.
-  private static let messageLatency: UInt64 = 100_000
 
   package init(_ id: NodeID, in world: SimulatedWorld) {
     self.id = id
@@ -83,7 +81,7 @@ package final class SimulatedHost: NodeHost {
     let (links, incarnation) = state.withLock { ($0.links, $0.incarnation) }
     for peer in links.keys.sorted() where links[peer]?.host === other { dropConnection(peer) }
     let identity = PeerIdentity(id: id, incarnation: incarnation)
-    world.schedule(other, at: world.now + Self.messageLatency) {
+    world.schedule(other, at: world.now + world.messageLatency) {
       other.state.withLock { $0.delegate }?.inboundClosed(identity)
     }
   }
@@ -113,7 +111,8 @@ package final class SimulatedHost: NodeHost {
   package func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool {
     guard isUp else { return false }
     let jitterMax = lane == .writer ? 1000 : 50 as UInt64
-    let duration = (10 + world.nextRandom() % jitterMax) * Self.microsecond
+    let delay = lane == .writer ? world.writeDelay(of: id) : 0
+    let duration = (10 + world.nextRandom() % jitterMax) * Self.microsecond + delay
     let now = world.now
     let end = state.withLock { state in
       let end = max(state.laneBusyUntil[lane] ?? 0, now) + duration
@@ -159,6 +158,7 @@ package final class SimulatedHost: NodeHost {
       return scheduleRedial(of: peer)
     }
     state.withLock { $0.links[peer]?.host = other }
+    stallLink(to: peer, until: world.now + world.messageLatency)
   }
 
   private func scheduleRedial(of peer: NodeID) {
@@ -177,10 +177,10 @@ package final class SimulatedHost: NodeHost {
     let hello = localDelegate.hello
     state.withLock { $0.incarnation = hello.identity.incarnation }
     // Each node handles its half of the handshake on its own event loop.
-    world.schedule(other, at: world.now + Self.messageLatency) { [self] in
+    world.schedule(other, at: world.now + world.messageLatency) { [self] in
       let isAccepted = (try? remoteDelegate.validateHandshake(inbound: hello)) != nil
       let reply = remoteDelegate.handshakeReply(to: hello)
-      world.schedule(self, at: world.now + Self.messageLatency) { [self] in
+      world.schedule(self, at: world.now + world.messageLatency) { [self] in
         var address = SimulatedWorld.address(of: other.id)
         address.id = peer
         if isAccepted || reply.isRecipientRolledBack,
@@ -202,7 +202,9 @@ package final class SimulatedHost: NodeHost {
       return false
     }
     let incarnation = state.withLock { $0.incarnation }
-    let arrival = max(world.now + Self.messageLatency, link.stalledUntil)
+    let arrival = max(world.now + world.messageLatency, link.stalledUntil)
+    // Later packets must not overtake this one if the delay decreases.
+    stallLink(to: peer, until: arrival)
     world.schedule(other, at: arrival, as: .message) { [self] in
       // The network may have been partitioned while the packet was in flight.
       guard world.reachableHost(other.id, from: id) === other else { return }

@@ -41,4 +41,5 @@ package final class SimulatedTasks: TaskExecutor {
 extension Duration {
   /// This duration, limited to a range in which the simulated clock cannot overflow.
   var simulated: Duration { min(max(self, .zero), .seconds(Int32.max)) }
+  var simulatedNanoseconds: UInt64 { UInt64(simulated.attoseconds / 1_000_000_000) }
 }

@@ -34,6 +34,10 @@ package final class SimulatedWorld: Sendable {
     var isolated: Set<NodeID> = []
     /// The pairs of nodes that are partitioned from each other.
     var separated: [(NodeID, NodeID)] = []
+    /// The one-way delay of all links in addition to that of a local network, in nanoseconds.
+    var networkDelay: UInt64 = 0
+    /// The additional duration of each job on a node's writer lane, in nanoseconds.
+    var writeDelays: [NodeID: UInt64] = [:]
     var protocolViolation: String?
     var hosts: [NodeID: SimulatedHost] = [:]
     /// The number of the first event that was submitted since the last step, if there is one.
@@ -71,6 +75,14 @@ package final class SimulatedWorld: Sendable {
     state.withLock { $0.separated += [(a, b), (b, a)] }
   }
   func heal() { state.withLock { ($0.isolated, $0.separated) = ([], []) } }
+
+  /// The one-way delay of a message that is sent now, in nanoseconds.
+  var messageLatency: UInt64 { 100_000 + state.withLock { $0.networkDelay } }
+  func setNetworkDelay(_ delay: UInt64) { state.withLock { $0.networkDelay = delay } }
+  func writeDelay(of id: NodeID) -> UInt64 { state.withLock { $0.writeDelays[id] ?? 0 } }
+  func setWriteDelay(_ delay: UInt64, of id: NodeID) {
+    state.withLock { $0.writeDelays[id] = delay }
+  }
 
   /// Describes the latest packet that its receiver rejected as a violation of the protocol.
   package var protocolViolation: String? {

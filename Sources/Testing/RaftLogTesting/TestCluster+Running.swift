@@ -28,7 +28,7 @@ extension TestCluster {
   }
 
   private func clock(after duration: Duration) -> UInt64 {
-    world.now + UInt64(duration.simulated.attoseconds / 1_000_000_000)
+    world.now + duration.simulatedNanoseconds
   }
 
   // MARK: Asynchronous code

@@ -182,6 +182,17 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   /// Removes all network partitions.
   public func heal() { world.heal() }
 
+  /// Lengthens the round trip between any two nodes by `delay`, which replaces the previous value.
+  public func setRoundTripDelay(_ delay: Duration) {
+    world.setNetworkDelay(delay.simulatedNanoseconds / 2)
+  }
+
+  /// Lengthens each synced write of a node's log by `delay`, which replaces the previous value. The
+  /// delay also applies after a restart.
+  public func setWriteDelay(_ delay: Duration, of node: NodeID) {
+    world.setWriteDelay(delay.simulatedNanoseconds, of: node)
+  }
+
   // MARK: Errors
 
   func error(_ code: SimulationError.Code, _ message: String, cause: (any Error)? = nil)

@@ -6,6 +6,8 @@ package struct RuntimeAction: Sendable {
     case crash, powerCut, blackout, gracefulRestart
     case isolate, separate, heal, stallLinks, dropConnection, disconnectClients
     case stallLane, fillDisk
+    /// These last until the next action of the same kind, and therefore into the liveness phase.
+    case setRoundTrip, setWriteLatency
     case transferLeadership, changeMembers, snapshot
   }
 

@@ -43,6 +43,11 @@ extension RuntimeCluster {
     case .fillDisk:
       let disk = nodes[diskOf: node]
       disk.capacity = disk.usedBytes + random.pick([0, 20_000])
+    case .setRoundTrip: nodes.setRoundTripDelay(.milliseconds(random.pick([0, 0, 0, 20, 200])))
+    case .setWriteLatency:
+      let slow = random.pick([[], [], [node], peers + [node]])
+      let delay = Duration.milliseconds(random.pick([20, 200]))
+      for id in nodes.nodes { nodes.setWriteDelay(slow.contains(id) ? delay : .zero, of: id) }
     case .transferLeadership: transferLeadership(to: node)
     case .changeMembers: try changeMembers(node, &random)
     case .snapshot: request(.snapshot) { try await log.takeSnapshot() }

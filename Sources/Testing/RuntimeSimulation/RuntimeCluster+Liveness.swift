@@ -46,6 +46,13 @@ extension RuntimeCluster {
         return "node \(member.id) does not accept writes"
       }
     }
+    if await compareStates(of: members) == nil { return nil }
+    // On a slow network, a retention policy can expire the new entries between two of the reads.
+    await tasks.sleep(for: .seconds(2))
+    return await compareStates(of: members)
+  }
+
+  private func compareStates(of members: [Member]) async -> String? {
     var states: Set<[UInt64?]> = []
     for member in members {
       guard let values = try? await workload.readState(of: nodes[member.id], oracle) else {
