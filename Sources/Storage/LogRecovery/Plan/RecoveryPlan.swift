@@ -88,7 +88,8 @@ extension RecoveryPlan {
       purpose: .roll, group: group, uid: UID(using: &generator), salt: generator.next(),
       sequence: 1, firstIndex: 1, previousTerm: 0)
     let record = SegmentRecord(header: header, capacity: options.segmentBytes)
-    let boot = Boot(counter: 1, random: generator.next())
+    // A member reopens its new log before it runs, and that is its first boot.
+    let boot = Boot(counter: options.isMember ? 0 : 1, random: generator.next())
     state.segments = [record]
     state.boots = [boot]
     let vote = VoteFile(
