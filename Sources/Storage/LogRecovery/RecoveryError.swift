@@ -60,8 +60,8 @@ public struct RecoveryError: Error, Sendable {
       .corrupt,
       "\(diagnosis.evidence.path) was not modified: its vote is lost because \(reason); opening "
         + "it could let this member vote twice in a term and lose committed entries; replace this "
-        + "member by starting a new node with `--join` and running `raftlog members replace`, or, "
-        + "if it is the cluster's only member, run `raftlog recover-quorum`",
+        + "member by joining a new node and using `raftlog members replace` or "
+        + "ClusterNode.add(_:at:replacing:), or, if it is the cluster's only member, run `raftlog recover-quorum`",
       findings: diagnosis.findings)
   }
 

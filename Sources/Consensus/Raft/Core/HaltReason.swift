@@ -56,7 +56,7 @@ extension HaltReason: CustomStringConvertible {
     case .voteLost(let observed, let stored):
       "the hard state is stale: a peer has seen this node in term \(observed), but the stored "
         + "term is \(stored), so the node could vote twice; replace this member with "
-        + "`raftlog members replace`"
+        + "`raftlog members replace` or ClusterNode.add(_:at:replacing:)"
     case .storage(let detail):
       "storage failed: \(detail). Pending writes were not acknowledged; check the device, then "
         + "restart the node"

@@ -34,10 +34,10 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
     case .divergedBootHistory(let id, let boot):
       "node \(id) has no record of boot \(boot.counter), in which it last connected, so its data "
         + "directory was copied or restored from a backup; replace node \(id) with "
-        + "`raftlog members replace`"
+        + "`raftlog members replace` or ClusterNode.add(_:at:replacing:)"
     case .rolledBack:
       "the peer reports that this node's data directory was copied or restored from a backup; "
-        + "replace this member with `raftlog members replace`"
+        + "replace this member with `raftlog members replace` or ClusterNode.add(_:at:replacing:)"
     case .notInitialMember(let id):
       "node \(id) is not an initial member of the cluster that this node is bootstrapping"
     case .notBootstrapped(let id): "node \(id) does not belong to a cluster yet"

@@ -17,6 +17,9 @@ final class NodeReporter: @unchecked Sendable {
   private static let missingEntriesDelay = Duration.seconds(5)
   private static let missingEntriesInterval = Duration.seconds(60)
 
+  private static let replacement =
+    "replace the member with `raftlog members replace` or ClusterNode.add(_:at:replacing:)"
+
   /// Logs recovery findings and non-fatal I/O errors. Thread-safe.
   let storage: StorageReporter
   private let logger: Logger
@@ -155,7 +158,7 @@ final class NodeReporter: @unchecked Sendable {
       "follower lost acknowledged entries",
       metadata: [
         "peer": "\(peer)", "acknowledged": "\(acknowledged)", "present": "\(present)",
-        "action": "if its data directory was restored from a copy, run `raftlog members replace`",
+        "action": "if its data directory was restored from a copy, \(Self.replacement)",
       ])
   }
 
@@ -163,7 +166,7 @@ final class NodeReporter: @unchecked Sendable {
     logger.error(
       "data directory was rolled back; a peer has seen a boot or an entry that it does not record",
       metadata: [
-        "peer": "\(witness)", "action": "replace this member with `raftlog members replace`",
+        "peer": "\(witness)", "action": "\(Self.replacement)",
       ])
   }
 
@@ -176,7 +179,7 @@ final class NodeReporter: @unchecked Sendable {
     logger.warning(
       "peer incarnation mismatch; ignoring its votes and acknowledgements",
       metadata: [
-        "peer": "\(peer)", "incarnation": "\(incarnation)", "action": "replace the member",
+        "peer": "\(peer)", "incarnation": "\(incarnation)", "action": "\(Self.replacement)",
       ])
   }
 

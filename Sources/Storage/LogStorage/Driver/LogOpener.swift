@@ -155,7 +155,7 @@ package enum LogOpener {
         throw RecoveryError(
           .foreign,
           "\(directory.path) belongs to a cluster node and was not modified; append through the "
-            + "node (`raftlog serve`), or choose another directory")
+            + "node (`raftlog serve` or ClusterNode), or choose another directory")
       }
       return try RecoveryPlan.make(
         for: Diagnosis(evidence), in: directory, options: options, using: &random)
