@@ -26,7 +26,8 @@ public struct LogOptions: Sendable {
   public var group: UID?
   /// The logger for recovery findings, tolerated I/O errors, and the error that poisons the log.
   ///
-  /// The default, `nil`, disables logging.
+  /// Once the log is open, the handler runs on a separate thread, so it cannot block appends. The
+  /// default, `nil`, disables logging.
   public var logger: Logger?
 
   /// Creates the default options.

@@ -194,7 +194,8 @@ public final class SegmentedLog: Sendable {
     // can be read from the manifest.
     var random = SplitMix64(seed: ~seed)
     let engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
-    let driver = LogDriver(engine: engine, directory: directory, lock: lock, reporter: reporter)
+    let driver = LogDriver(
+      engine: engine, directory: directory, lock: lock, reporter: reporter.queued())
     try driver.start()
     let snapshots = StandaloneSnapshots(
       driver, newest: selector?.newest, seed: random.next(), reporter: reporter)

@@ -280,6 +280,7 @@ final class LogDriver: Sendable {
     for latch in latches { latch.open(.recheck) }
     for waiter in waiters { waiter.finish(.failure(LogError(.closed, "the log is closed"))) }
     lock.release()
+    reporter.flush()
     stopped.open(.done)
   }
 

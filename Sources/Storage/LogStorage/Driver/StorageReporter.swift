@@ -8,12 +8,25 @@ package import Logging
 /// The reporter is a required argument of `LogOpener.open`, so that callers cannot forget to log
 /// the findings of recovery.
 package struct StorageReporter: Sendable {
-  private let logger: Logger?
+  private var logger: Logger?
+  private var queue: LogMessageQueue?
 
   package init(_ logger: Logger?) { self.logger = logger }
 
   /// Discards all events. For simulations and tests.
   package static var silent: StorageReporter { StorageReporter(nil) }
+
+  /// Returns a reporter that never waits for the log handler, for use on the disk threads.
+  func queued() -> StorageReporter {
+    guard let logger else { return self }
+    let queue = LogMessageQueue(logger)
+    var reporter = StorageReporter(queue.wrap(logger))
+    reporter.queue = queue
+    return reporter
+  }
+
+  /// Waits a limited time for the queued messages to be written.
+  func flush() { queue?.flushBlocking() }
 
   /// Logs a condition that recovery has found, at a level that reflects its severity.
   func report(_ finding: Finding) {
