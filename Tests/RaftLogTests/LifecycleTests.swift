@@ -1,5 +1,7 @@
 import InMemoryTracing
 import LogIO
+import NIOCore
+import NIOPosix
 import RaftClusterTools
 import RaftLog
 import ServiceLifecycle
@@ -138,7 +140,11 @@ import Tracing
   }
 
   @Test func serviceGroupReportsTheFailureOfTheNode() async throws {
-    let node = Sum.node(.forTests(directory.path, members: [1: "192.0.2.1:7001"]))
+    let occupant = try await ServerBootstrap(group: .singletonMultiThreadedEventLoopGroup)
+      .bind(host: "127.0.0.1", port: 0).get()
+    defer { occupant.close(promise: nil) }
+    let address = "127.0.0.1:\(occupant.localAddress?.port ?? 0)"
+    let node = Sum.node(.forTests(directory.path, members: [1: address]))
     let observer = Consumer { for await _ in node.leadership {} }
     let worker = node.leaderService { _ in }
     let group = ServiceGroup(services: [node, observer, worker], logger: configuration.logger)

@@ -28,6 +28,7 @@ import Testing
   @Test func helloRoundTripsAndRejectsCorruption() throws {
     var withAddress = hello()
     withAddress.address = "node-1.example:7001"
+    withAddress.clientAddress = "[::1]:6379"
     let withoutGroup = Hello(PeerIdentity(id: 4, incarnation: UID(high: 1, low: 2)))
     var withTerm = hello()
     withTerm.observedTerm = 12

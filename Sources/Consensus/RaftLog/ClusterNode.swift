@@ -120,6 +120,7 @@ public class ClusterNode: Service, @unchecked Sendable {
       lifecycle.lock = try LogOpener.lock(
         directory, options: options.node.engine, isMember: true, seed: .random(in: 0 ... .max))
       let host = try makeHost()
+      if let queue = host.messageQueue { options.queueMessages(in: queue) }
       let prepared = NodeRuntime(
         options, host: host, directory: directory, applier: applier, leadership: leadershipPublisher
       ) { [termination, leadershipPublisher, options] error in

@@ -24,11 +24,23 @@ public struct NodeConfiguration: Sendable {
   /// The path of the node's data directory, which is created if it does not exist. Keep other
   /// files, such as a database, outside of it.
   public var directory: String
-  /// The `HOST:PORT` address of each initial member. This node listens on the address for `id`.
+  /// The `HOST:PORT` address of each initial member, at which the other members reach it. Put an
+  /// IPv6 address in brackets.
   ///
   /// After bootstrap, the log determines the membership, and these are just additional addresses at
   /// which to try the other members. If it is empty, the node runs alone and does not listen.
   public var members: [NodeID: String]
+  /// The `HOST:PORT` address on which to accept connections from peers, such as `0.0.0.0:7001`
+  /// behind NAT. The default, `nil`, is this node's address in `members`.
+  ///
+  /// While the host name does not resolve or the address is not assigned to this host, the node
+  /// logs a warning and retries.
+  public var listenAddress: String?
+  /// The `HOST:PORT` address at which the application on this node serves its own clients.
+  ///
+  /// The node does not listen there. It tells its peers, so that `Status.clientAddresses` on any
+  /// member can direct a client to the leader.
+  public var clientAddress: String?
   /// The `HOST:PORT` addresses of members of an existing cluster to join.
   ///
   /// A joining node becomes a member when `ClusterNode.add` is called on the leader. This option
@@ -49,6 +61,9 @@ public struct NodeConfiguration: Sendable {
   /// node has stopped. Disk I/O and the state machine always have their own threads.
   public var eventLoopGroup: (any EventLoopGroup)?
   /// The logger for events such as role changes, connection failures and repairs.
+  ///
+  /// The handler's `log` method runs on a separate thread, so it may block. The node then queues up
+  /// to 1 MiB of messages, and drops and counts the rest. Repeated messages are rate-limited.
   public var logger = Logger(label: "raftlog")
   /// The swift-metrics backend that receives the node's metrics, whose names start with `raftlog.`.
   public var metrics: any MetricsFactory = MetricsSystem.factory
@@ -91,10 +106,20 @@ public struct NodeConfiguration: Sendable {
         try PeerAddress($0.key, at: $0.value)
       }
       result.join = try join.map { try PeerAddress(id, at: $0) }
+      result.listenAddress = try listenAddress.map { try PeerAddress(id, at: $0) }
+      result.clientAddress = try clientAddress.map { try PeerAddress(id, at: $0).address }
       try options.raft.validate()
       try options.engine.validate()
     } catch {
       throw invalid("\(error)")
+    }
+    if members.count > 1 || !join.isEmpty,
+      let problem = result.peers.compactMap(\.wildcardProblem).first
+    {
+      throw invalid(problem)
+    }
+    guard listenAddress == nil || !members.isEmpty else {
+      throw invalid("the node has a listen address but no members; add the address for its peers")
     }
     result.node = options
     result.leaderTimeout = clampedTimeout

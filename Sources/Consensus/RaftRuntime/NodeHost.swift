@@ -1,4 +1,5 @@
 package import LogFormat
+package import LogStorage
 package import Raft
 package import RaftNode
 
@@ -32,6 +33,8 @@ package protocol NodeHost: AnyObject, Sendable {
   /// Milliseconds since the Unix epoch, for timestamps in entries. Raft does not depend on it.
   var wallClockMilliseconds: UInt64 { get }
   var isOnLoop: Bool { get }
+  /// The queue for the node's log messages, or nil to call the log handler directly.
+  var messageQueue: LogMessageQueue? { get }
   /// Returns a random number. The host supplies randomness so that simulations are reproducible.
   func nextRandom() -> UInt64
   /// Submits work to the event loop.
@@ -56,7 +59,7 @@ package protocol NodeHost: AnyObject, Sendable {
 
   // MARK: Networking (event loop only)
 
-  /// Starts accepting connections from peers.
+  /// Starts accepting connections from peers at `localAddress`, as soon as that is available.
   func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate)
   /// Maintains a connection to a peer at one of its candidate addresses, which are tried in order.
   ///
@@ -76,6 +79,9 @@ package protocol NodeHost: AnyObject, Sendable {
 }
 
 extension NodeHost {
+  /// No queue, because a queue has a thread, and a simulation must be deterministic.
+  package var messageQueue: LogMessageQueue? { nil }
+
   /// Does nothing, which is correct for a host that owns its event loop.
   package func onLoopExit(_ handler: @escaping @Sendable () -> Void) {}
 }

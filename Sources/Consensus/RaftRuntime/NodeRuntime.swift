@@ -132,12 +132,12 @@ package final class NodeRuntime: Sendable {
 
   /// Returns the Raft status, or nil while the node is starting.
   package func status() async throws(ReplicatedLogError) -> Status? {
-    try await inspect { $0.node.status }
+    try await inspect { [loop] in loop.peers.status(of: $0) }
   }
 
   /// Calls `body` with the Raft status, or with nil if the node is starting or has stopped.
   package func withStatus(_ body: @escaping @Sendable (Status?) -> Void) {
-    let isScheduled = host.execute { [loop] in body(loop.stage.member.map { $0.node.status }) }
+    let isScheduled = host.execute { [loop] in body(loop.stage.member.map(loop.peers.status)) }
     if !isScheduled { body(nil) }
   }
 

@@ -1,5 +1,6 @@
 package import CoreMetrics
 package import LogFormat
+package import LogStorage
 package import Logging
 package import RaftNode
 
@@ -11,6 +12,10 @@ package struct ReplicatedLogOptions: Sendable {
   package var peers: [PeerAddress]
   /// The addresses of members of an existing cluster to join. Their IDs are ignored.
   package var join: [PeerAddress] = []
+  /// The address to bind instead of this node's address in `peers`.
+  package var listenAddress: PeerAddress?
+  /// The `HOST:PORT` at which this node serves clients, which it tells its peers.
+  package var clientAddress: String?
   package var node = NodeOptions()
   /// How long a request waits for a leader before it fails with `notLeader`. Zero disables waiting.
   package var leaderTimeout = Duration.seconds(10)
@@ -28,7 +33,15 @@ package struct ReplicatedLogOptions: Sendable {
     self.metrics = metrics
   }
 
-  /// The address on which this node listens, or nil if `peers` does not include this node.
+  /// Passes the node's log messages through `queue`, and counts those that it drops.
+  package mutating func queueMessages(in queue: LogMessageQueue) {
+    logger = queue.wrap(logger)
+    let drops = Counter(
+      label: "raftlog.log_messages_dropped", dimensions: [("node", "\(id)")], factory: metrics)
+    queue.onDrop { drops.increment() }
+  }
+
+  /// The address at which peers reach this node, or nil if `peers` does not include this node.
   var localAddress: PeerAddress? { peers.first { $0.id == id } }
 
   /// False for a single node that runs without an address.

@@ -3,6 +3,7 @@ import LogBuffers
 package import NIOCore
 import NIOPosix
 package import RESPCodec
+import RaftRuntime
 package import RaftTransport
 
 /// A request to a node failed.
@@ -36,7 +37,8 @@ package final class RESPClient: Sendable {
   ///   - host: The server's host name or IP address.
   ///   - port: The server's port.
   ///   - timeout: How long to wait for the connection, and for data while a reply is pending. If
-  ///     `nil`, connecting times out after 10 seconds and replies never time out.
+  ///     `nil`, connecting times out after 10 seconds and replies never time out. Resolving the
+  ///     host name may take another 15 seconds.
   ///   - tls: The TLS context, or `nil` for plaintext.
   ///   - group: The event loop group for the connection.
   package static func connect(
@@ -45,8 +47,9 @@ package final class RESPClient: Sendable {
   ) async throws(ClientError) -> RESPClient {
     let handler = ReplyHandler(timeout)
     do {
-      let channel = try await ClientBootstrap(group: group)
-        .connectTimeout(timeout ?? .seconds(10))
+      let addresses = try await NameLookup.addresses(of: host, timeout: .seconds(15)).get()
+      let loop = group.next()
+      let channel = try await ClientBootstrap(group: loop)
         .channelOption(.tcpOption(.tcp_nodelay), value: 1)
         .channelOption(.socketOption(.so_keepalive), value: 1)
         .channelInitializer { channel in
@@ -55,10 +58,13 @@ package final class RESPClient: Sendable {
             try channel.pipeline.syncOperations.addHandler(handler)
           }
         }
-        .connect(host: host, port: port).get()
+        .connect(
+          toAnyOf: addresses, host: host, port: port, timeout: timeout ?? .seconds(10), on: loop
+        ).get()
       return RESPClient(channel, handler)
     } catch {
-      throw ClientError("cannot connect to \(host):\(port): \(SocketError.reason(of: error))")
+      let address = PeerAddress.text(host: host, port: port)
+      throw ClientError("cannot connect to \(address): \(SocketError.reason(of: error))")
     }
   }
 

@@ -5,45 +5,50 @@ import LogStorage
 import RaftLog
 import RaftLogToolSupport
 
-/// Runs a command's body. Prints any error to standard error, and throws `ExitCode` if the exit
-/// status is nonzero.
-func runCommand(_ body: () throws -> ExitStatus) throws {
+/// Runs a command's body. Passes the lines of any error to `write`, and throws `ExitCode` if the
+/// exit status is nonzero.
+func runCommand(
+  _ body: () throws -> ExitStatus,
+  reportingWith write: ([String]) -> Void = { for line in $0 { StandardError.line(line) } }
+) throws {
   let status: ExitStatus
   do {
     status = try body()
   } catch {
-    status = report(error)
+    var lines: [String] = []
+    status = report(error, &lines)
+    write(lines)
   }
   if status != .clean { throw ExitCode(status) }
 }
 
-/// Prints `error` and returns its exit status.
-private func report(_ error: any Error) -> ExitStatus {
+/// Describes `error` in `lines` and returns its exit status.
+private func report(_ error: any Error, _ lines: inout [String]) -> ExitStatus {
   switch error {
   case let error as CommandFailure:
-    StandardError.line("raftlog: \(error.message)")
+    lines.append("raftlog: \(error.message)")
     return error.status
   case let error as OutputError:
     if error.isBrokenPipe { Program.terminateOnBrokenPipe() }
-    StandardError.line("raftlog: \(error)")
+    lines.append("raftlog: \(error)")
     return .ioError
-  case let error as LogError: return report(error)
-  case let error as RecoveryError: return report(LogError(error))
-  case let error as StorageError: return report(LogError(error))
+  case let error as LogError: return report(error, &lines)
+  case let error as RecoveryError: return report(LogError(error), &lines)
+  case let error as StorageError: return report(LogError(error), &lines)
   case let error as NodeError:
-    StandardError.line("raftlog: \(error)")
+    lines.append("raftlog: \(error)")
     return exitStatus(for: error.code)
   default:
-    StandardError.line("raftlog: \(error)")
+    lines.append("raftlog: \(error)")
     return .ioError
   }
 }
 
-private func report(_ error: LogError) -> ExitStatus {
-  StandardError.line("raftlog: \(error.message)\(advice(for: error))")
+private func report(_ error: LogError, _ lines: inout [String]) -> ExitStatus {
+  lines.append("raftlog: \(error.message)\(advice(for: error))")
   // Skip the most severe finding, which the message already contains.
   for finding in error.findings where !error.message.contains("\(finding)") {
-    StandardError.line("  \(finding)")
+    lines.append("  \(finding)")
   }
   if let storage = error.storageError, error.code == .storage {
     if storage.isNotFound || storage.isNotDirectory { return .noLog }

@@ -75,6 +75,10 @@ public struct Status: Hashable, Sendable {
   public var peers: [Peer]
   /// The election timeout in effect, after adaptation to the measured round trips.
   public var electionTimeout: Duration
+  /// The `HOST:PORT` client address that each node advertises, for this node and for the members
+  /// that it has been connected to since it started. `RaftCore` leaves this empty for its runtime
+  /// to fill in.
+  public var clientAddresses: [NodeID: String] = [:]
 
   /// The current term.
   public var term: Term { hardState.term }

@@ -23,13 +23,15 @@ package import LogFormat
 ///               2  a: length of the address
 ///               a  sender's address, UTF-8
 ///               8  highest index that the recipient acknowledged in `observedTerm` (version 2)
+///               2  c: length of the client address (version 4)
+///               c  sender's client address, UTF-8
 package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68
   /// The maximum number of boots in a handshake.
   package static let bootsMax = 16
   /// The maximum encoded size in bytes.
-  package static let bytesMax = fixedBytes + 16 * bootsMax + 2 + addressBytesMax + 8
+  package static let bytesMax = fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 8
   /// The maximum length of the address in bytes. A longer address is omitted from the handshake,
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
@@ -54,14 +56,17 @@ package struct Hello: Hashable, Sendable {
   /// The sender's address, or an empty string. A recipient that has no address for the sender uses
   /// this one to connect back.
   package var address: String
+  /// The address at which the sender serves clients, or an empty string.
+  package var clientAddress: String
 
   package init(
     _ identity: PeerIdentity, boots: [Boot] = [], observedTerm: Term = 0, address: String = "",
-    versions: ClosedRange<UInt16> = Hello.supportedVersions
+    clientAddress: String = "", versions: ClosedRange<UInt16> = Hello.supportedVersions
   ) {
     self.identity = identity
     self.observedTerm = observedTerm
     self.address = address.utf8.count <= Self.addressBytesMax ? address : ""
+    self.clientAddress = clientAddress.utf8.count <= Self.addressBytesMax ? clientAddress : ""
     self.boots = boots.suffix(Self.bootsMax)
     self.versions = versions
   }
@@ -87,6 +92,10 @@ package struct Hello: Hashable, Sendable {
     writer.u16(UInt16(address.utf8.count))
     for byte in address.utf8 { writer.u8(byte) }
     if versions.upperBound >= 2 { writer.u64(acknowledgedIndex) }
+    if versions.upperBound >= 4 {
+      writer.u16(UInt16(clientAddress.utf8.count))
+      for byte in clientAddress.utf8 { writer.u8(byte) }
+    }
     let checksum = writer.crc32c(4..<writer.count)
     writer.replace(at: 0, with: checksum)
     return writer.finish()
@@ -122,12 +131,19 @@ package struct Hello: Hashable, Sendable {
     for _ in 0..<count {
       boots.append(Boot(counter: try reader.counter(), random: try reader.u64()))
     }
+    address = try Self.readAddress(&reader)
+    if newest >= 2 { acknowledgedIndex = try reader.counter() }
+    clientAddress = newest >= 4 ? try Self.readAddress(&reader) : ""
+    guard reader.remaining == 0 else {
+      throw FormatError(.inconsistent, "handshake has trailing bytes", at: reader.offset)
+    }
+  }
+
+  private static func readAddress(_ reader: inout ByteReader) throws(FormatError) -> String {
     let length = Int(try reader.u16())
     let text = Bytes(copying: try reader.span(length))
-    if newest >= 2 { acknowledgedIndex = try reader.counter() }
-    guard reader.remaining == 0, length <= Self.addressBytesMax,
-      let address = String(validating: text.array, as: UTF8.self)
+    guard length <= addressBytesMax, let address = String(validating: text.array, as: UTF8.self)
     else { throw FormatError(.inconsistent, "handshake has an invalid address", at: reader.offset) }
-    self.address = address
+    return address
   }
 }

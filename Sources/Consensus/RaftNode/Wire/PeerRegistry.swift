@@ -17,6 +17,8 @@ package struct PeerRegistry: Sendable {
     var term: Term = 0
     /// The highest index that the peer acknowledged in `term`.
     var acknowledgedIndex: LogIndex = 0
+    /// The client address in the peer's latest handshake.
+    var clientAddress = ""
   }
 
   /// One record per incarnation, ordered from the oldest handshake to the newest.
@@ -38,6 +40,12 @@ package struct PeerRegistry: Sendable {
       throw .groupMismatch(peer: peer.group!, local: local.group!)
     }
     try checkBootHistory(hello.boots, of: peer)
+    if !hello.boots.isEmpty { peers[peers.count - 1].clientAddress = hello.clientAddress }
+  }
+
+  /// Returns the client address that an incarnation last advertised, or an empty string.
+  package func clientAddress(of incarnation: UID) -> String {
+    peers.last { $0.incarnation == incarnation }?.clientAddress ?? ""
   }
 
   private mutating func checkBootHistory(_ boots: [Boot], of peer: PeerIdentity)

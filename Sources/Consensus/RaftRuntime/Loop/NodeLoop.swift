@@ -24,7 +24,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   private let host: any NodeHost
   private let applier: Applier
   let io: NodeIO
-  private let peers: PeerManager
+  let peers: PeerManager
   private let reporter: NodeReporter
   private let leadership: LeadershipPublisher
   /// The index that a new leader must apply before it is published as ready.
@@ -249,7 +249,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
 
   func changeCluster(_ change: ClusterChange, _ reply: Reply<LogPosition>) {
     guard let member = member(orFail: reply) else { return }
-    member.membership.submit(change, status: member.node.status, reply)
+    member.membership.submit(change, status: peers.status(of: member), reply)
   }
 
   func takeSnapshot(_ reply: Reply<LogIndex>) {

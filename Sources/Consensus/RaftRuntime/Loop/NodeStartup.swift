@@ -244,6 +244,9 @@ final class NodeStartup: @unchecked Sendable {
         "the node in \(options.path) belongs to a cluster with other members, so it needs an "
           + "address; start it with its own address in the peer list")
     }
+    if members.count > 1, let problem = options.localAddress?.wildcardProblem {
+      return fail(.invalidOptions, problem)
+    }
     complete(.success(member))
   }
 }

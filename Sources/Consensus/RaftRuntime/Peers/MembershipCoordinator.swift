@@ -95,10 +95,12 @@ final class MembershipCoordinator: @unchecked Sendable {
     context.step(.changeMembers(id, recordingLocalAddress(in: change)))
   }
 
-  /// Adds this node's address to `change` if the node bootstrapped the cluster without one.
+  /// Adds this node's address to `change` if the node bootstrapped the cluster without one, or
+  /// with a wildcard.
   private func recordingLocalAddress(in change: MembershipChange) -> MembershipChange {
     guard let localAddress, let member = context.stage.member,
-      member.node.status.configuration.configuration[localID]?.address == ""
+      let stored = member.node.status.configuration.configuration[localID]?.address,
+      PeerAddress.hostAndPort(stored).map({ PeerAddress.isWildcard($0.host) }) ?? stored.isEmpty
     else { return change }
     let update = [MemberChange.address(localID, localAddress.address)]
     return switch change {
@@ -114,6 +116,9 @@ final class MembershipCoordinator: @unchecked Sendable {
 
   private func add(_ new: PendingMember, to members: Configuration) throws(ReplicatedLogError) {
     let peer = new.address
+    if let problem = peer.wildcardProblem ?? localAddress?.wildcardProblem {
+      throw ReplicatedLogError(.invalidRequest, problem)
+    }
     if let replaced = new.replaced, members[replaced] == nil { throw .notAMember(replaced) }
     let mayBeAddressChange = new.replaced == nil && new.suffrage == .joining
     guard mayBeAddressChange || !members.isVoter(peer.id) else {
@@ -190,8 +195,10 @@ extension Status {
   fileprivate func leaderConfiguration() throws(ReplicatedLogError) -> Configuration {
     if role == .leader { return configuration.configuration }
     guard let leader else { throw ReplicatedLogError(.notLeader(hint: nil)) }
+    let place = clientAddresses[leader].map { " at \($0)" } ?? ""
     throw ReplicatedLogError(
-      .notLeader, "node \(leader) is the leader; send membership changes to it", leader: leader)
+      .notLeader, "node \(leader) is the leader; send membership changes to it\(place)",
+      leader: leader)
   }
 }
 

@@ -29,19 +29,43 @@ public struct PeerAddress: Hashable, Sendable {
     self.init(id: id, host: host, port: port)
   }
 
-  /// Parses `HOST:PORT`, or returns nil if the text is malformed.
+  /// Parses `HOST:PORT`, or returns nil if the text is malformed. An IPv6 address needs brackets,
+  /// because `::1:7001` is itself an address.
   package static func hostAndPort(_ text: some StringProtocol) -> (host: String, port: Int)? {
     guard let colon = text.lastIndex(of: ":"),
       let port = UInt16(text[text.index(after: colon)...])
     else { return nil }
     var host = text[..<colon]
-    if host.hasPrefix("["), host.hasSuffix("]") { host = host.dropFirst().dropLast() }
-    return host.isEmpty ? nil : (String(host), Int(port))
+    if host.hasPrefix("["), host.hasSuffix("]") {
+      host = host.dropFirst().dropLast()
+    } else if host.contains(":") {
+      return nil
+    }
+    // Spaces, commas and control characters would break the lists in which addresses appear.
+    let isValid = host.utf8.allSatisfy { $0 > 0x20 && !",[]\u{7F}".utf8.contains($0) }
+    return isValid && !host.isEmpty ? (String(host), Int(port)) : nil
   }
+
+  /// Formats `HOST:PORT`, with brackets around an IPv6 address.
+  package static func text(host: String, port: Int) -> String {
+    host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)"
+  }
+
+  /// Returns whether `host` is `0.0.0.0` or `::` in any spelling. A socket can listen on such an
+  /// address, but another host cannot connect to it.
+  package static func isWildcard(_ host: String) -> Bool { host.allSatisfy("0.:".contains) }
 
   /// The `HOST:PORT` form that the cluster configuration stores, with brackets around an IPv6
   /// address.
-  public var address: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
+  public var address: String { Self.text(host: host, port: port) }
+
+  /// Explains why this cannot be the address of a member that has peers. Nil if it can be.
+  package var wildcardProblem: String? {
+    guard Self.isWildcard(host) else { return nil }
+    return "the address of node \(id) is the wildcard \(address), which its peers cannot connect "
+      + "to; use an address that they can reach, and pass the wildcard as `--listen` or "
+      + "NodeConfiguration.listenAddress"
+  }
 }
 
 extension PeerAddress: CustomStringConvertible {

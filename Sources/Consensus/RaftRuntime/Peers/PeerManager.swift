@@ -10,6 +10,8 @@ import RaftNode
 final class PeerManager: @unchecked Sendable {
   private let host: any NodeHost
   private let localAddress: PeerAddress?
+  private let listenAddress: PeerAddress?
+  private let clientAddress: String?
   private let usesNetwork: Bool
   private var identity: PeerIdentity
   private(set) var acceptedGroup: UID?
@@ -25,6 +27,8 @@ final class PeerManager: @unchecked Sendable {
   init(_ options: ReplicatedLogOptions, host: any NodeHost) {
     self.host = host
     localAddress = options.localAddress
+    listenAddress = options.listenAddress ?? options.localAddress
+    clientAddress = options.clientAddress
     usesNetwork = options.usesNetwork
     identity = PeerIdentity(id: options.id, incarnation: UID(high: 0, low: 0))
     addresses = AddressBook(of: options.id, hints: options.peers)
@@ -39,13 +43,13 @@ final class PeerManager: @unchecked Sendable {
   func listen(as identity: PeerIdentity) {
     self.identity = identity
     guard usesNetwork, !isListening else { return }
-    guard let localAddress else {
+    guard let listenAddress else {
       let message = "the peer list does not include this node (ID \(identity.id)); add its address"
       context?.finish(NodeError(code: .invalidOptions, message: message))
       return
     }
     isListening = true
-    host.listen(as: localAddress, self)
+    host.listen(as: listenAddress, self)
     updateConnections()
   }
 
@@ -67,6 +71,17 @@ final class PeerManager: @unchecked Sendable {
     guard !addresses.isUpToDate(index, commit: commit) else { return }
     addresses.update(member.node.status.configuration, commit: commit)
     updateConnections()
+  }
+
+  /// Returns the node's status, with the client addresses that the handshakes have supplied.
+  func status(of member: MemberNode) -> Status {
+    var status = member.node.status
+    for peer in status.members {
+      let address = registry.clientAddress(of: peer.incarnation)
+      status.clientAddresses[peer.id] = PeerAddress("\(peer.id)=\(address)")?.address
+    }
+    status.clientAddresses[status.id] = clientAddress
+    return status
   }
 
   func leaderChanged(to leader: NodeID?) {
@@ -94,7 +109,8 @@ final class PeerManager: @unchecked Sendable {
 
 extension PeerManager: PeerDelegate {
   var hello: Hello {
-    var hello = Hello(identity, address: localAddress?.address ?? "")
+    var hello = Hello(
+      identity, address: localAddress?.address ?? "", clientAddress: clientAddress ?? "")
     if let member { hello.boots = member.node.boots }
     return hello
   }
@@ -197,7 +213,7 @@ extension PeerManager: PeerDelegate {
     context?.finish(
       NodeError(
         code: .listenFailed,
-        message: "cannot listen on \(localAddress?.address ?? "the peer address"): \(reason); "
-          + "check that the port is free and that the address belongs to this host"))
+        message: "cannot listen on \(listenAddress?.address ?? "the peer address"): \(reason); "
+          + "check that the port is free and that this user may bind it"))
   }
 }

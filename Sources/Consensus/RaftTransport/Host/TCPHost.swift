@@ -1,8 +1,9 @@
 package import LogFormat
 import LogIO
+package import LogStorage
 package import Logging
 package import NIOCore
-import NIOPosix
+package import NIOPosix
 import Raft
 package import RaftNode
 package import RaftRuntime
@@ -21,7 +22,9 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   /// The node's event loop. A server can share it to avoid thread switches.
   package let loop: any EventLoop
   private let workers: [HostLane: Worker]
-  private let logger: Logger
+  package let messageQueue: LogMessageQueue?
+  /// A logger that never blocks, because it writes to `messageQueue`.
+  package let logger: Logger
   /// Nil if connections are not encrypted.
   package let tls: ServerTLS?
   /// Restricts the addresses of the host's listeners, including those of servers on its loop.
@@ -39,7 +42,11 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   private var links: [PeerLink] = []
   private weak var delegate: (any PeerDelegate)?
   private var listener: (any Channel)?
+  private var bindings: [ListenerBinding] = []
   private var isNetworkClosed = false
+  private lazy var resolver = NameResolver(loop: loop) { [weak self] name, completion in
+    NameLookup.start(name) { [weak self] outcome in self?.execute { completion(outcome) } }
+  }
 
   /// Wraps a closure to avoid the reabstraction thunk that Swift allocates for a closure stored
   /// directly in an array.
@@ -70,7 +77,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
       throw NodeError(code: .threadCreationFailed, message: "cannot start a thread: \(error)")
     }
     self.workers = workers
-    self.logger = logger
+    let queue = LogMessageQueue.serving(logger)
+    (messageQueue, self.logger) = (queue, queue.wrap(logger))
     if let shared {
       (group, loop) = (nil, shared.loop)
     } else {
@@ -138,21 +146,52 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     if let shared { await shared.close() } else { try? await loop.submit {}.get() }
     for lane in HostLane.allCases { await workers[lane]!.shutdown() }
     try? await group?.shutdownGracefully()
+    await messageQueue?.flush()
+  }
+
+  // MARK: Listening
+
+  /// Binds a listening socket, and waits while its address is unavailable; see `ListenerBinding`.
+  ///
+  /// - Throws: `CancellationError` if the task is cancelled or the node stops first.
+  package func bind(host: String, port: Int, _ bootstrap: @escaping @Sendable () -> ServerBootstrap)
+    async throws -> any Channel
+  {
+    let bound = Promise<any Channel, any Error>()
+    let isScheduled = execute { [self] in
+      bind(bootstrap(), host: host, port: port) { bound.complete($0) }
+    }
+    guard isScheduled, let result = await bound.resultUnlessCancelled() else {
+      // `closeAll` ends the attempts.
+      throw CancellationError()
+    }
+    return try result.get()
+  }
+
+  private func bind(
+    _ bootstrap: ServerBootstrap, host: String, port: Int,
+    _ completion: @escaping @Sendable (Result<any Channel, any Error>) -> Void
+  ) {
+    guard !isNetworkClosed else { return completion(.failure(CancellationError())) }
+    let binding = ListenerBinding(
+      bootstrap, host: host, port: port, resolver: resolver, loop: loop, logger: logger,
+      completion: completion)
+    bindings.append(binding)
+    binding.start()
   }
 
   // MARK: Peers
 
   package func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate) {
     self.delegate = delegate
-    PeerListener(logger: logger, delegate: delegate, tls: tls).listen(
-      on: localAddress, loop: loop, shared: shared, policy: bindPolicy
-    )
-    .whenComplete { [self] result in
+    let bootstrap = PeerListener(logger: logger, delegate: delegate, tls: tls)
+      .bootstrap(on: loop, shared: shared, policy: bindPolicy)
+    bind(bootstrap, host: localAddress.host, port: localAddress.port) { [self] result in
       switch result {
       case .success(let channel):
-        if isNetworkClosed { return channel.close(promise: nil) }
         listener = channel
         for link in links { link.connect() }
+      case .failure(is CancellationError): break
       case .failure(let error): delegate.listenFailed(SocketError.reason(of: error))
       }
     }
@@ -162,9 +201,12 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     guard !isNetworkClosed, let delegate, let peer = addresses.first?.id else { return }
     if let link = links.first(where: { $0.peer == peer }) { return link.updateAddresses(addresses) }
     let link = PeerLink(addresses, loop: loop, logger: logger, delegate: delegate) {
-      [loop, tls, shared] address, initializer in
-      address.dial(on: loop, tls) { channel in
-        loop.makeCompletedFuture { try shared?.register(channel) }.flatMap { initializer(channel) }
+      [loop, tls, shared, resolver] address, initializer in
+      resolver.resolve(address.host).flatMap { addresses in
+        address.dial(addresses, on: loop, tls) { channel in
+          loop.makeCompletedFuture { try shared?.register(channel) }
+            .flatMap { initializer(channel) }
+        }
       }
     }
     links.append(link)
@@ -186,6 +228,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package func closeAll() {
     isNetworkClosed = true
     for link in links { link.close() }
+    for binding in exchange(&bindings, with: []) { binding.cancel() }
+    resolver.close()
     listener?.close(promise: nil)
   }
 }

@@ -3,13 +3,17 @@ import NIOPosix
 import RaftRuntime
 
 extension PeerAddress {
-  /// Opens a TCP connection to this address. `initializer` runs after any TLS handler is added.
+  /// The time for the TCP handshake, excluding name resolution and TLS. It covers a lost SYN on a
+  /// slow link. A longer time would let the kernel's backoff delay reconnecting after a partition.
+  private static let connectTimeout = TimeAmount.seconds(2)
+
+  /// Opens a TCP connection to one of `addresses`, to which the host resolved. `initializer` runs
+  /// after any TLS handler is added.
   func dial(
-    on loop: any EventLoop, _ tls: ServerTLS?,
+    _ addresses: [SocketAddress], on loop: any EventLoop, _ tls: ServerTLS?,
     _ initializer: @escaping @Sendable (any Channel) -> EventLoopFuture<Void>
   ) -> EventLoopFuture<any Channel> {
     ClientBootstrap(group: loop)
-      .connectTimeout(.seconds(1))
       .channelOption(.tcpOption(.tcp_nodelay), value: 1)
       .channelOption(.socketOption(.so_keepalive), value: 1)
       .channelOption(TCPKeepalive.userTimeout, value: TCPKeepalive.userTimeoutValue)
@@ -19,6 +23,6 @@ extension PeerAddress {
         channel.eventLoop.makeCompletedFuture { try tls?.addClientHandler(channel, host: host) }
           .flatMap { initializer(channel) }
       }
-      .connect(host: host, port: port)
+      .connect(toAnyOf: addresses, host: host, port: port, timeout: Self.connectTimeout, on: loop)
   }
 }

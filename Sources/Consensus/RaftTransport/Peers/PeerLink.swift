@@ -163,6 +163,10 @@ package final class PeerLink: @unchecked Sendable {
 
   private func dialCompleted(_ result: Result<any Channel, any Error>, at address: PeerAddress) {
     isDialing = false
+    if case .closed = state {
+      if case .success(let channel) = result { channel.close(promise: nil) }
+      return
+    }
     // The candidate addresses may have changed during the attempt.
     let isCandidate = rotateAddresses(to: address)
     switch result {
@@ -212,9 +216,9 @@ package final class PeerLink: @unchecked Sendable {
     let address = addresses[0]
     guard loggedFailures[address] != reason else { return }
     loggedFailures[address] = reason
-    logger.log(
-      level: level, message,
-      metadata: ["peer": "\(peer)", "address": "\(address.address)", "reason": "\(reason)"])
+    var metadata: Logger.Metadata = ["address": "\(address.address)", "reason": "\(reason)"]
+    if peer != 0 { metadata["peer"] = "\(peer)" }
+    logger.log(level: level, message, metadata: metadata)
   }
 
   /// Closes the link permanently.
@@ -257,7 +261,7 @@ package final class PeerLink: @unchecked Sendable {
     backoff = Self.backoffMin
     failures = 0
     loggedFailures = [:]
-    logger.debug("peer connected", metadata: ["peer": "\(peer)"])
+    logger.debug("peer connected", metadata: ["peer": "\(hello.identity.id)"])
   }
 
   private func closeConnection(reason: String) {

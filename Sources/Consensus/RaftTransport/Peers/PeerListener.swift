@@ -26,9 +26,6 @@ package final class PeerListener: @unchecked Sendable {
   /// The open connections, oldest first.
   private var connections: [InboundConnection] = []
   private lazy var largeFrames = LargeFrameLimiter { [weak self] in self?.isMember($0) ?? false }
-  /// The time at which each recent rejection was logged.
-  private var loggedRejections: [String: NIODeadline] = [:]
-  private static let loggedRejectionsMax = 100
   /// The maximum number of connections from one incarnation. A second connection lets a peer
   /// reconnect before the first is known to be dead. The limit is low because each connection can
   /// buffer a large frame.
@@ -47,10 +44,9 @@ package final class PeerListener: @unchecked Sendable {
     self.connectionsMax = connectionsMax
   }
 
-  func listen(
-    on address: PeerAddress, loop: any EventLoop, shared: SharedEventLoop?,
-    policy: (any BindPolicy)?
-  ) -> EventLoopFuture<any Channel> {
+  func bootstrap(on loop: any EventLoop, shared: SharedEventLoop?, policy: (any BindPolicy)?)
+    -> ServerBootstrap
+  {
     ServerBootstrap(group: loop, childGroup: loop)
       .serverChannelOption(.backlog, value: Self.backlog)
       .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
@@ -76,7 +72,6 @@ package final class PeerListener: @unchecked Sendable {
           try self.accept(channel)
         }
       }
-      .bind(host: address.host, port: address.port)
   }
 
   /// Registers an accepted connection and sets up its pipeline.
@@ -126,18 +121,6 @@ package final class PeerListener: @unchecked Sendable {
 
   fileprivate func receivedFrame(on connection: InboundConnection) {
     largeFrames.remove(connection)
-  }
-
-  /// Returns whether to log a rejection. Each distinct rejection is logged at most once per minute,
-  /// because peers keep retrying.
-  fileprivate func shouldLog(_ rejection: String) -> Bool {
-    let now = NIODeadline.now()
-    loggedRejections = loggedRejections.filter { now - $0.value < .minutes(1) }
-    // Bound the table, because a peer can provoke any number of distinct reasons.
-    guard loggedRejections[rejection] == nil, loggedRejections.count < Self.loggedRejectionsMax
-    else { return false }
-    loggedRejections[rejection] = now
-    return true
   }
 
   /// Enforces `connectionsPerPeerMax` for the peer that has just identified itself on `connection`,
@@ -264,11 +247,9 @@ private final class PeerHandler: ChannelInboundHandler {
   private func reject(_ reason: String, _ context: ChannelHandlerContext) {
     let peer = connection.hello.map { "\($0.identity.id)" } ?? "unknown"
     let address = context.remoteAddress?.ipAddress ?? "unknown"
-    if listener.shouldLog("\(peer) \(address) \(reason)") {
-      logger.warning(
-        "peer rejected",
-        metadata: ["peer": "\(peer)", "address": "\(address)", "reason": "\(reason)"])
-    }
+    logger.warning(
+      "peer rejected",
+      metadata: ["peer": "\(peer)", "address": "\(address)", "reason": "\(reason)"])
     write(.rejection(reason), context)
     isClosed = true
     context.close(promise: nil)

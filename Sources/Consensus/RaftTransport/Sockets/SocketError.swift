@@ -10,7 +10,8 @@ package enum SocketError {
     return switch error {
     case let error as NIOConnectionError:
       error.connectionErrors.first.map { reason(of: $0.error) }
-        ?? "cannot resolve \(error.host)"
+        ?? "no address of \(error.host) accepted the connection"
+    case ChannelError.connectTimeout: "the connection attempt timed out"
     case let error as IOError: "\(Errno(rawValue: error.errnoCode))"
     default: "\(error)"
     }

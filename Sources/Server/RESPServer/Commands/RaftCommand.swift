@@ -121,6 +121,8 @@ extension Status {
       ("snapshot", "\(snapshot?.index ?? 0)"),
       ("members", "\(configuration.members.count)"),
     ]
+    lines.append(("client", clientAddresses[id] ?? "none"))
+    lines.append(("leader_client", leader.flatMap { clientAddresses[$0] } ?? "none"))
     for member in configuration.members {
       var fields = ["address=\(member.address)", "suffrage=\(member.suffrage)"]
       if let peer = peers.first(where: { $0.id == member.id }) {
@@ -128,6 +130,7 @@ extension Status {
         fields.append("lag=\(last.index - min(peer.match, last.index))")
         if let file = peer.transfer { fields.append("file=\(file.received)/\(file.bytes)") }
       }
+      if let client = clientAddresses[member.id] { fields.append("client=\(client)") }
       lines.append(("member\(member.id)", fields.joined(separator: ",")))
     }
     return lines

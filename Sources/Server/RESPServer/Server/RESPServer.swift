@@ -45,7 +45,8 @@ package final class RESPServer: Service, @unchecked Sendable {
     service = ClientService(log, on: host, options, logger: logger)
   }
 
-  /// Starts listening. Clients can connect before the node has started.
+  /// Starts listening, once the address is available. Clients can connect before the node has
+  /// started.
   ///
   /// `run()` calls this method if the server is not listening yet.
   ///
@@ -63,12 +64,15 @@ package final class RESPServer: Service, @unchecked Sendable {
     let options = service.options
     let channel: any Channel
     do {
-      channel = try await bootstrap.bind(host: options.host, port: options.port).get()
+      channel = try await host.bind(host: options.host, port: options.port) { [self] in bootstrap }
+    } catch is CancellationError {
+      throw CancellationError()
     } catch {
+      let address = PeerAddress.text(host: options.host, port: options.port)
       throw NodeError(
         code: .listenFailed,
-        message: "cannot listen for clients on \(options.host):\(options.port): "
-          + "\(SocketError.reason(of: error)); check whether another process uses the address")
+        message: "cannot listen for clients on \(address): \(SocketError.reason(of: error)); "
+          + "check whether another process uses the address, or choose another with --client")
     }
     let port = channel.localAddress?.port ?? options.port
     isBound.store(true, ordering: .relaxed)
@@ -77,7 +81,8 @@ package final class RESPServer: Service, @unchecked Sendable {
       if isStopping { channel.close(promise: nil) }
     }
     if !isScheduled { try? await channel.close() }
-    service.logger.notice("serving clients", metadata: ["address": "\(options.host):\(port)"])
+    let address = PeerAddress.text(host: options.host, port: port)
+    service.logger.notice("serving clients", metadata: ["address": "\(address)"])
     return port
   }
 

@@ -36,14 +36,15 @@ struct ConnectionOptions: ParsableArguments {
   }
 }
 
-/// Sends administrative commands to the nodes listed in `--at`.
+/// Sends administrative commands to the nodes listed in `--at`, and to their leader.
 struct AdminClient: Sendable {
-  private let addresses: [(host: String, port: Int)]
+  /// The nodes in `--at`. Their IDs are 0, because they are unknown.
+  let nodes: [PeerAddress]
   private let password: String?
   private let tls: ClientTLS?
 
   init(_ options: ConnectionOptions) throws {
-    addresses = options.addresses
+    nodes = options.addresses.map { PeerAddress(id: 0, host: $0.host, port: $0.port) }
     let environment = EnvironmentVariablesProvider().prefixKeys(with: "raftlog")
     password =
       options.requirepass
@@ -58,44 +59,52 @@ struct AdminClient: Sendable {
   }
 
   /// Sends `RAFT STATUS` to all nodes concurrently. The results are in the order of `--at`.
-  func fetchStatuses() async -> [NodeStatusReport] {
-    await withTaskGroup { group in
-      for i in addresses.indices {
-        group.addTask {
-          let name = name(of: i)
-          do throws(ClientError) {
-            let reply = try await send(["RAFT", "STATUS"], to: i)
-            return (
-              i, NodeStatusReport(address: name, result: .success(try Self.parseStatus(reply)))
-            )
-          } catch {
-            return (i, NodeStatusReport(address: name, result: .failure(error)))
-          }
-        }
-      }
+  ///
+  /// If none of the nodes is the leader, the last result is from the leader that they report.
+  ///
+  /// - Parameter untilLeader: Whether to abandon slow name lookups once the leader has replied.
+  func fetchStatuses(untilLeader: Bool = false) async -> [NodeStatusReport] {
+    let reports = await withTaskGroup { group in
+      for (i, node) in nodes.enumerated() { group.addTask { (i, await fetchStatus(of: node)) } }
       var reports: [(Int, NodeStatusReport)] = []
-      for await report in group { reports.append(report) }
+      for await report in group {
+        reports.append(report)
+        if untilLeader, report.1["role"] == "leader" { group.cancelAll() }
+      }
       return reports.sorted { $0.0 < $1.0 }.map(\.1)
     }
+    let newest = reports.filter { $0.leader != nil }.max { $0.term < $1.term }
+    guard !reports.contains(where: { $0["role"] == "leader" }), let leader = newest?.leader,
+      !nodes.contains(where: { $0.address == leader.address })
+    else { return reports }
+    return reports + [await fetchStatus(of: leader)]
   }
 
-  var nodeCount: Int { addresses.count }
-
-  func name(of node: Int) -> String { "\(addresses[node].host):\(addresses[node].port)" }
+  private func fetchStatus(of node: PeerAddress) async -> NodeStatusReport {
+    do throws(ClientError) {
+      let fields = try Self.parseStatus(try await send(["RAFT", "STATUS"], to: node))
+      // A leader on another host may advertise a loopback address, for example.
+      guard node.id == 0 || fields["id"] == "\(node.id)" else {
+        throw ClientError("this is not node \(node.id); check that node's --advertise-client")
+      }
+      return NodeStatusReport(node: node, result: .success(fields))
+    } catch {
+      return NodeStatusReport(node: node, result: .failure(error))
+    }
+  }
 
   /// Sends one command over a new connection, authenticating first if a password is set.
   ///
   /// - Parameters:
   ///   - arguments: The command name and its arguments.
-  ///   - node: The node's zero-based position in `--at`.
+  ///   - node: The node's client address.
   ///   - timeout: How long to wait for the reply, or `nil` to wait indefinitely.
   /// - Returns: The reply, which may be an error reply.
   func send(
-    _ arguments: [String], to node: Int, timeout: TimeAmount? = .seconds(2)
+    _ arguments: [String], to node: PeerAddress, timeout: TimeAmount? = .seconds(2)
   ) async throws(ClientError) -> Reply {
-    let (host, port) = addresses[node]
     let client = try await RESPClient.connect(
-      host: host, port: port, timeout: timeout, tls: tls)
+      host: node.host, port: node.port, timeout: timeout, tls: tls)
     var commands = [arguments]
     if let password { commands.insert(["AUTH", password], at: 0) }
     do throws(ClientError) {
@@ -126,8 +135,15 @@ struct AdminClient: Sendable {
 
 /// A node's `RAFT STATUS` fields, or the error that prevented fetching them.
 struct NodeStatusReport: Sendable {
-  var address: String
+  /// The client address to which the request was sent.
+  var node: PeerAddress
   var result: Result<[String: String], ClientError>
+
+  var address: String { node.address }
+  var term: Term { self["term"].flatMap { Term($0) } ?? 0 }
+
+  /// The ID and client address of the leader, if the node knows both.
+  var leader: PeerAddress? { PeerAddress("\(self["leader"] ?? "")=\(self["leader_client"] ?? "")") }
 
   subscript(name: String) -> String? { (try? result.get())?[name] }
 }

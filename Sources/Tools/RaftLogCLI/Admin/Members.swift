@@ -9,7 +9,7 @@ struct Members: ParsableCommand {
     abstract: "Lists or changes the members of a cluster.",
     discussion: """
       Start a new node with `raftlog serve --join` before adding it. The node becomes a learner \
-      first, and a voter once it has caught up. --at must include the current leader.
+      first, and a voter once it has caught up. --at needs only one running member.
 
       Exit status:
          0  success
@@ -27,7 +27,7 @@ struct Members: ParsableCommand {
     func run() throws {
       try runCommand {
         let members = try MembershipSession(connection).members()
-        let rows = [["NODE", "ADDRESS", "SUFFRAGE", "LAG"]] + members.map(\.row)
+        let rows = [["NODE", "ADDRESS", "SUFFRAGE", "LAG", "CLIENT"]] + members.map(\.row)
         let widths = rows[0].indices.map { column in rows.map { $0[column].count }.max() ?? 0 }
         var output = Output.standard
         for row in rows {

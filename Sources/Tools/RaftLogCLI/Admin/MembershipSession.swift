@@ -2,6 +2,7 @@ import LogFormat
 import NIOCore
 import RESPCodec
 import RaftClusterTools
+import RaftLog
 import RaftLogToolSupport
 
 /// Sends membership changes to the leader and waits for them to complete.
@@ -27,7 +28,7 @@ struct MembershipSession {
     var row: [String] {
       [
         "\(id)", fields["address"] ?? "-", fields["suffrage"] ?? "-",
-        fields["lag"] ?? "leader",
+        fields["lag"] ?? "leader", fields["client"] ?? "-",
       ]
     }
   }
@@ -113,20 +114,20 @@ struct MembershipSession {
     }
   }
 
-  private func findLeader() throws -> (node: Int, fields: [String: String]) {
+  private func findLeader() throws -> (node: PeerAddress, fields: [String: String]) {
     let deadline = ContinuousClock.now + Self.leaderTimeout
     while true {
-      let reports = blocking { await client.fetchStatuses() }
+      let reports = blocking { await client.fetchStatuses(untilLeader: true) }
       if let i = reports.firstIndex(where: { $0["role"] == "leader" }),
         let fields = try? reports[i].result.get()
       {
-        return (i, fields)
+        return (reports[i].node, fields)
       }
       guard ContinuousClock.now < deadline else {
         let reportedLeader = reports.compactMap { $0["leader"] }.first { $0 != "none" }
         throw CommandFailure(
           .ioError,
-          reportedLeader.map { "the leader, node \($0), is unreachable or not listed in --at" }
+          reportedLeader.map { "the leader, node \($0), is unreachable; list its address in --at" }
             ?? "no leader found; check that a majority of the voters is running")
       }
       Pause.milliseconds(100)

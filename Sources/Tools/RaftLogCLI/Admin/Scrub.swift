@@ -1,6 +1,7 @@
 import ArgumentParser
 import RESPCodec
 import RaftClusterTools
+import RaftLog
 import RaftLogToolSupport
 
 /// The `raftlog scrub` command.
@@ -24,8 +25,8 @@ struct Scrub: ParsableCommand {
       let client = try AdminClient(connection)
       var output = Output.standard
       var allIntact = true
-      for node in 0..<client.nodeCount {
-        let name = client.name(of: node)
+      for node in client.nodes {
+        let name = node.address
         let reply = try blocking { () async throws(ClientError) in
           try await client.send(["RAFT", "SCRUB"], to: node, timeout: nil)
         }

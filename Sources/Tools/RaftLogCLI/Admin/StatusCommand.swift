@@ -26,7 +26,8 @@ struct StatusCommand: ParsableCommand {
       FIRST, LAST and APPLIED are omitted as needed to fit the terminal. Without a terminal, the \
       width is $COLUMNS or 80. Scripts should use the RAFT STATUS command.
 
-      The exit status is 0 if one of the nodes reports that it is the leader, and 5 otherwise.
+      If the leader is not in --at, it is contacted at the client address that it advertises. The \
+      exit status is 0 if a node reports that it is the leader, and 5 otherwise.
       """)
 
   @OptionGroup var connection: ConnectionOptions

@@ -47,34 +47,37 @@ package final class AdminHTTPServer: Sendable {
   package func bind(_ address: String, port: Int) async throws -> Int {
     let (responder, limiter) = (responder, connectionLimiter)
     do {
-      let channel = try await ServerBootstrap(group: host.loop, childGroup: host.loop)
-        .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
-        .serverChannelInitializer { channel in
-          channel.eventLoop.makeCompletedFuture {
-            try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
-            try self.host.bindPolicy?.apply(to: channel, .metrics)
+      let channel = try await host.bind(host: address, port: port) { [loop = host.loop] in
+        ServerBootstrap(group: loop, childGroup: loop)
+          .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
+          .serverChannelInitializer { channel in
+            channel.eventLoop.makeCompletedFuture {
+              try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
+              try self.host.bindPolicy?.apply(to: channel, .metrics)
+            }
           }
-        }
-        .childChannelInitializer { channel in
-          channel.eventLoop.makeCompletedFuture {
-            try limiter.admit(channel)
-            let pipeline = channel.pipeline.syncOperations
-            // Backpressure pauses reads from a client that does not read its responses. The idle
-            // timeout then closes the connection.
-            try pipeline.addHandler(BackPressureHandler())
-            try pipeline.addHandler(IdleStateHandler(allTimeout: .seconds(60)))
-            try pipeline.configureHTTPServerPipeline()
-            try pipeline.addHandler(AdminRequestHandler(responder))
+          .childChannelInitializer { channel in
+            channel.eventLoop.makeCompletedFuture {
+              try limiter.admit(channel)
+              let pipeline = channel.pipeline.syncOperations
+              // Backpressure pauses reads from a client that does not read its responses. The idle
+              // timeout then closes the connection.
+              try pipeline.addHandler(BackPressureHandler())
+              try pipeline.addHandler(IdleStateHandler(allTimeout: .seconds(60)))
+              try pipeline.configureHTTPServerPipeline()
+              try pipeline.addHandler(AdminRequestHandler(responder))
+            }
           }
-        }
-        .bind(host: address, port: port).get()
+      }
       return channel.localAddress?.port ?? port
+    } catch is CancellationError {
+      throw CancellationError()
     } catch {
       throw NodeError(
         code: .listenFailed,
         message:
-          "cannot listen for HTTP on \(address):\(port): \(SocketError.reason(of: error)); "
-          + "check whether another process uses the address")
+          "cannot listen for HTTP on \(PeerAddress.text(host: address, port: port)): "
+          + "\(SocketError.reason(of: error)); check whether another process uses the address")
     }
   }
 }

@@ -87,6 +87,7 @@ package struct NodeMonitor: Sendable {
       let peer = status.peers.first { $0.id == member.id }
       json.field("id", member.id)
       json.field("address", member.address)
+      json.field("clientAddress", status.clientAddresses[member.id])
       json.field("suffrage", "\(member.suffrage)")
       json.field("state", peer?.state.rawValue)
       json.field("match", peer?.match)

@@ -30,8 +30,10 @@ final class ExposurePolicy: BindPolicy {
     }
     self.remedies = remedies
     self.logger = logger
+    let peerAddress =
+      settings.listenAddress ?? settings.peers.first { $0.id == settings.id }?.address
     let listeners: [(ListenerKind, (host: String, port: Int)?)] = [
-      (.peer, settings.peers.first { $0.id == settings.id }.map { ($0.host, $0.port) }),
+      (.peer, peerAddress.flatMap { PeerAddress.hostAndPort($0) }),
       (.client, settings.server.map { ($0.host, $0.port) }), (.metrics, settings.adminAddress),
     ]
     for case (let kind, let (host, port)?) in listeners {

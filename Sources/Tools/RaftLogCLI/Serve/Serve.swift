@@ -9,9 +9,11 @@ struct Serve: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Runs one node of a Raft cluster.",
     discussion: """
-      Start each node with its own --id and --data, and the same --peers. To bootstrap a new \
-      cluster, all nodes must be running at the same time. After that, a majority is enough. Use \
-      --client to serve Redis clients.
+      With only --data, the node runs alone and serves Redis clients on 127.0.0.1:6379.
+
+      For a cluster, start each node with its own --id and --data, and the same --peers. To \
+      bootstrap a new cluster, all nodes must be running at the same time. After that, a majority \
+      is enough. Use --client to serve Redis clients.
 
       With --stdin, the node proposes each line of standard input, even if it is not the leader. \
       For each line, in order, it prints the committed index, or `unknown` if the line may or may \
@@ -33,18 +35,23 @@ struct Serve: ParsableCommand {
   var stdin = false
 
   func run() throws {
+    var log = ServeLog()
     try runCommand {
       let input = try StandardInput()
       // Install the handler before any other thread starts, so that all threads inherit the signal
       // mask.
       _ = InterruptHandler(stopping: input)
-      var settings = try ServeSettings(options)
+      let sources = try SettingsReader(options)
+      log = try ServeLog(sources)
+      var settings = try ServeSettings(sources)
       try RecoverQuorum.checkForInterruptedRecovery(at: settings.path)
       let clientsMax = DescriptorLimit.raise()
       settings.server?.limitClients(to: clientsMax)
-      let session = try ServeSession(settings, input, proposesInput: stdin)
+      let session = try ServeSession(settings, input, log.makeLogger(), proposesInput: stdin)
       try session.run()
       return .clean
+    } reportingWith: {
+      log.writeFatalError($0)
     }
   }
 }

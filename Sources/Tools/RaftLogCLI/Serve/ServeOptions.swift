@@ -3,7 +3,7 @@ import ArgumentParser
 /// The unparsed options of `raftlog serve`. `ServeSettings` validates them after merging in the
 /// environment and the configuration file.
 struct ServeOptions: ParsableArguments {
-  @Option(help: "This node's ID, a positive integer. Required.")
+  @Option(help: "This node's ID, a positive integer. Required with --peers.")
   var id: String?
 
   @Option(help: .init("This node's data directory. Required.", valueName: "directory"))
@@ -11,9 +11,17 @@ struct ServeOptions: ParsableArguments {
 
   @Option(
     help: .init(
-      "The IDs and peer addresses of all nodes, including this node. Required.",
+      "The IDs and peer addresses of all nodes, including this node. (default: a single node)",
       valueName: "id=host:port,..."))
   var peers: String?
+
+  @Option(
+    help: .init(
+      """
+      Accept connections from peers on this address, such as 0.0.0.0:7001 behind NAT. (default: \
+      this node's address in --peers)
+      """, valueName: "host:port"))
+  var listen: String?
 
   @Option(
     help: .init(
@@ -23,8 +31,19 @@ struct ServeOptions: ParsableArguments {
       """, valueName: "host:port,..."))
   var join: String?
 
-  @Option(help: .init("Serve Redis clients on this address.", valueName: "host:port"))
+  @Option(
+    help: .init(
+      "Serve Redis clients on this address. (default: 127.0.0.1:6379 without --peers)",
+      valueName: "host:port"))
   var client: String?
+
+  @Option(
+    help: .init(
+      """
+      The address at which clients reach this node. (default: --client, with the host from \
+      --peers in place of a wildcard)
+      """, valueName: "host:port"))
+  var advertiseClient: String?
 
   @Option(
     help: .init(
@@ -129,6 +148,15 @@ struct ServeOptions: ParsableArguments {
       controls the cluster. Same as RAFTLOG_INSECURE=1.
       """)
   var insecure = false
+
+  @Option(
+    help: .init(
+      "The lowest level to log: trace, debug, info, notice, warning, error or critical. (default: info)",
+      valueName: "level"))
+  var logLevel: String?
+
+  @Option(help: .init("The format of log messages. (default: text)", valueName: "text|json"))
+  var logFormat: String?
 
   @Option(help: .init("A file of settings, one RAFTLOG_NAME=value per line.", valueName: "file"))
   var config: String?

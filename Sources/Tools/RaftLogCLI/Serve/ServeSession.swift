@@ -12,28 +12,33 @@ import RaftTransport
 ///
 /// With `--stdin`, each proposed line produces one output line, in order. An index is printed only
 /// after its entry is committed. A line with an unknown outcome is never proposed again.
-struct ServeSession {
+struct ServeSession: Sendable {
   /// A node whose state machine is the Redis keyspace. The node maintains the keyspace even without
   /// `--client`, because peers that serve clients may install this node's snapshots.
   typealias Node = ReplicatedStateMachine<KeyspaceMachine>
 
   private let node: Node
+  private let host: TCPHost
   /// The Redis server, or `nil` without `--client`.
   private let server: RESPServer?
   private let adminEndpoint: (server: AdminHTTPServer, host: String, port: Int)?
   private let input: StandardInput
   private let proposesInput: Bool
-  private let logger: Logger
   private let exposure: ExposurePolicy
 
   private static let chunkBytes = 256 << 10
+  /// How long a blocked standard output may delay the exit after the node has stopped.
+  private static let outputTimeout = Duration.seconds(5)
 
-  init(_ settings: ServeSettings, _ input: StandardInput, proposesInput: Bool) throws {
-    let logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
+  init(_ settings: ServeSettings, _ input: StandardInput, _ logger: Logger, proposesInput: Bool)
+    throws
+  {
     let metrics = MetricsRegistry()
     var configuration = NodeConfiguration(
       id: settings.id, directory: settings.path, peers: settings.peers)
     configuration.join = settings.join.map(\.address)
+    configuration.listenAddress = settings.listenAddress
+    configuration.clientAddress = settings.clientAddress
     configuration.options = settings.node
     configuration.logger = logger
     configuration.metrics = metrics
@@ -46,54 +51,73 @@ struct ServeSession {
       try TCPHost(logger: logger, certificates: settings.certificates, bindPolicy: exposure)
     }
     self.exposure = exposure
-    server = settings.server.map { RESPServer(node, on: host, $0, logger: logger) }
+    server = settings.server.map { RESPServer(node, on: host, $0, logger: host.logger) }
     let monitor = NodeMonitor(node, metrics)
     adminEndpoint = settings.adminAddress.map { address in
       (AdminHTTPServer(on: host) { await monitor.response(for: $0) }, address.host, address.port)
     }
     self.node = node
-    self.logger = logger
+    self.host = host
     self.input = input
     self.proposesInput = proposesInput
   }
 
   /// Runs until a termination signal arrives or the node stops.
   func run() throws {
-    let (node, server, input, admin, logger) = (node, server, input, adminEndpoint, logger)
+    defer { host.messageQueue?.flushBlocking() }
+    // Bind first, so that a node with an unusable address exits before it contacts its peers.
+    let binding = Task.detached { try await bind() }
     let serving = Task.detached {
       // Unblock `proposeLines` when the node stops for any reason.
       defer { input.stop() }
-      if let admin {
-        let port = try await admin.server.bind(admin.host, port: admin.port)
-        logger.notice(
-          "admin server listening", metadata: ["address": "http://\(admin.host):\(port)/"])
+      do {
+        try await binding.value
+      } catch is CancellationError {
+        return
       }
       try await Self.serve(node, server)
     }
-    // Shut down from a separate thread, because this thread may be blocked on a proposal that
-    // cannot commit.
-    _ = BlockingThread.start {
-      input.waitUntilStopped()
-      if let server { server.stop() } else { node.stop() }
+    // Propose on a separate thread, because it may be blocked on a proposal that cannot commit, or
+    // on standard output.
+    let proposed = Promise<Void, any Error>()
+    let proposer =
+      proposesInput
+      ? try BlockingThread {
+        let result = Result { try proposeLines() }
+        proposed.complete(result)
+        // An error stops the node. Reaching the end of the input does not.
+        if case .failure = result { input.stop() }
+      } : nil
+    input.waitUntilStopped()
+    binding.cancel()
+    if let server { server.stop() } else { node.stop() }
+    let outcome = Result { try blocking { try await serving.value } }
+    // A node that never ran must be stopped too, to fail any proposal that is waiting for it.
+    node.stop()
+    if proposer != nil {
+      let deadline = ContinuousClock.now + Self.outputTimeout
+      while proposed.currentResult == nil, ContinuousClock.now < deadline { Pause.milliseconds(1) }
+      proposed.complete(
+        .failure(CommandFailure(.ioError, "standard output is blocked; the output is incomplete")))
     }
-    let inputResult = proposesInput ? Result { try proposeLines() } : .success(())
-    // An error stops the node. Reaching the end of the input does not.
-    if case .failure = inputResult { input.stop() }
-    do {
-      try blocking { try await serving.value }
-    } catch {
-      throw exposure.refusal ?? error
+    if case .failure(let error) = outcome { throw exposure.refusal ?? error }
+    try proposed.currentResult?.get()
+  }
+
+  /// Binds the admin server first, so that it answers while the other addresses are unavailable.
+  private func bind() async throws {
+    if let admin = adminEndpoint {
+      let port = try await admin.server.bind(admin.host, port: admin.port)
+      let address = PeerAddress.text(host: admin.host, port: port)
+      host.logger.notice("admin server listening", metadata: ["address": "http://\(address)/"])
     }
-    try inputResult.get()
+    _ = try await server?.bind()
   }
 
   /// Runs the node and the server, and stops each when the other exits. On shutdown, the node
   /// outlives the server so that pending requests can complete.
   private static func serve(_ node: Node, _ server: RESPServer?) async throws {
     guard let server else { return try await node.run() }
-    // Bind first, so that a node with an unusable client address exits before it contacts its
-    // peers.
-    _ = try await server.bind()
     try await withThrowingTaskGroup { group in
       group.addTask {
         defer { server.stop() }

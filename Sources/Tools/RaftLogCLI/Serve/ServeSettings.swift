@@ -15,7 +15,12 @@ import RaftTransport
 struct ServeSettings {
   var id: NodeID
   var path: String
+  /// Empty for a single node that does not listen for peers.
   var peers: [PeerAddress]
+  /// The address to bind instead of this node's address in `peers`.
+  var listenAddress: String?
+  /// The client address that the node reports to its peers, clients and tools.
+  var clientAddress: String?
   /// The addresses through which to join an existing cluster. Empty if `join` is not set.
   var join: [PeerAddress]
   /// The options of the Redis server, or `nil` to disable it.
@@ -28,15 +33,18 @@ struct ServeSettings {
   /// The address of the admin HTTP server, or `nil` to disable it.
   var adminAddress: (host: String, port: Int)?
 
-  init(_ options: ServeOptions) throws {
-    let sources = try SettingsReader(options)
-    let id = try sources.required("id")
+  init(_ sources: SettingsReader) throws {
+    // A node with any cluster setting needs all of them. Otherwise a missing variable would make it
+    // bootstrap a separate cluster.
+    let isAlone = ["id", "peers", "join", "listen"].allSatisfy { sources[$0] == nil }
+    let id = isAlone ? "1" : try sources.required("id")
     guard let number = NodeID(id), number > 0 else {
       throw CommandFailure(.usage, "id: invalid node ID '\(id)'; use a positive integer")
     }
     self.id = number
     path = try sources.required("data")
-    peers = try Self.parsePeers(try sources.required("peers"), localID: number)
+    peers = isAlone ? [] : try Self.parsePeers(try sources.required("peers"), localID: number)
+    listenAddress = try sources.address("listen").map(PeerAddress.text)
     // Keep empty parts, so that an empty `join` value is rejected below. Such a value usually comes
     // from an unset shell variable, and ignoring it would make the node bootstrap a separate
     // cluster.
@@ -68,7 +76,10 @@ struct ServeSettings {
     isInsecure = try sources.flag("insecure")
     let leaderTimeout = try sources.duration("leader-timeout")
     let password = try sources.password("requirepass")
-    server = try sources.address("client").map { host, port in
+    let client = try sources.address("client") ?? (isAlone ? (host: "127.0.0.1", port: 6379) : nil)
+    clientAddress = try Self.advertisedAddress(
+      of: client, peerHost: peers.first { $0.id == number }?.host, sources)
+    server = client.map { host, port in
       var server = ServerOptions(host: host, port: port)
       server.password = password
       server.leaderTimeout = leaderTimeout ?? server.leaderTimeout
@@ -98,6 +109,28 @@ struct ServeSettings {
     }
     (raft.electionTimeout, raft.heartbeatInterval) = (timeout, interval)
     raft.electionTimeoutMax = max(raft.electionTimeoutMax, timeout * 4)
+  }
+
+  /// Returns the client address to advertise, or `nil` if no usable address is known.
+  private static func advertisedAddress(
+    of client: (host: String, port: Int)?, peerHost: String?, _ sources: SettingsReader
+  ) throws -> String? {
+    if let (host, port) = try sources.address("advertise-client") {
+      guard client != nil else {
+        throw CommandFailure(.usage, "advertise-client needs a client address; set --client")
+      }
+      let address = PeerAddress.text(host: host, port: port)
+      guard !PeerAddress.isWildcard(host), port > 0 else {
+        throw CommandFailure(
+          .usage,
+          "advertise-client: clients cannot connect to \(address); use an address that they can "
+            + "reach, and pass a wildcard as --client")
+      }
+      return address
+    }
+    guard let client, client.port > 0 else { return nil }
+    let host = [client.host, peerHost].compactMap(\.self).first { !PeerAddress.isWildcard($0) }
+    return host.map { PeerAddress.text(host: $0, port: client.port) }
   }
 
   /// Returns the configured snapshot policy, or `nil` to use the state machine's default.
@@ -132,7 +165,7 @@ struct ServeSettings {
 }
 
 /// Looks up settings on the command line, then in the environment, then in the configuration file.
-private struct SettingsReader {
+struct SettingsReader {
   private let reader: ConfigReader
 
   init(_ options: ServeOptions) throws {
@@ -189,7 +222,8 @@ private struct SettingsReader {
     guard let text = self[name] else { return nil }
     guard let address = PeerAddress.hostAndPort(text) else {
       throw CommandFailure(
-        .usage, "\(name): invalid address '\(text)'; use HOST:PORT, such as 127.0.0.1:6379")
+        .usage,
+        "\(name): invalid address '\(text)'; use HOST:PORT, such as 127.0.0.1:6379 or [::1]:6379")
     }
     return address
   }

@@ -117,11 +117,13 @@ package struct JSONWriter {
 
   private mutating func string(_ text: String) {
     bytes.append(UInt8(ascii: "\""))
-    for byte in text.utf8 {
-      switch byte {
-      case UInt8(ascii: "\""), UInt8(ascii: "\\"): bytes += [UInt8(ascii: "\\"), byte]
-      case 0..<0x20, 0x7F: raw("\\u00" + Hex.string(byte))
-      default: bytes.append(byte)
+    for scalar in text.unicodeScalars {
+      switch scalar.value {
+      case 0x22, 0x5C: bytes += [UInt8(ascii: "\\"), UInt8(scalar.value)]
+      // Some readers also split lines at U+0085, U+2028 and U+2029.
+      case 0..<0x20, 0x7F, 0x85, 0x2028, 0x2029:
+        raw("\\u" + Hex.string(UInt8(scalar.value >> 8)) + Hex.string(UInt8(scalar.value & 0xFF)))
+      default: bytes += scalar.utf8
       }
     }
     bytes.append(UInt8(ascii: "\""))

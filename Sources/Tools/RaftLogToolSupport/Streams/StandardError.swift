@@ -4,6 +4,11 @@ package enum StandardError {
   /// disk.
   package static func line(_ text: String) { write(TextFormat.escaped(text) + "\n") }
 
+  /// Writes a JSON object as a line.
+  package static func line(_ json: consuming JSONWriter) {
+    write(String(decoding: json.finish(), as: UTF8.self) + "\n")
+  }
+
   /// Overwrites the current line. Does nothing if standard error is not a terminal.
   package static func progress(_ text: String) {
     if Terminal.error.isTerminal { write("\r\u{1B}[K" + text) }
