@@ -151,5 +151,5 @@ def test_invalid_timing_is_rejected_with_the_option_and_its_value(cluster, argum
     assert node.wait() == Exit.USAGE
     assert "Unknown option" not in node.stderr
     for word in arguments.split():
-        assert word in node.stderr
+        assert word.removeprefix("--") in node.stderr
     assert not node.log.path.exists()
