@@ -34,6 +34,9 @@ let inMemoryTracing = Dependency.product(
   name: "InMemoryTracing", package: "swift-distributed-tracing")
 let tls = Dependency.product(
   name: "NIOSSL", package: "swift-nio-ssl", condition: .when(traits: ["TLS"]))
+func nioForTLS(_ name: String) -> Dependency {
+  .product(name: name, package: "swift-nio", condition: .when(traits: ["TLS"]))
+}
 func collections(_ name: String) -> Dependency {
   .product(name: name, package: "swift-collections")
 }
@@ -103,7 +106,9 @@ let package = Package(
     module("Consensus/RaftNode", "Raft", "LogStorage"),
     module("Consensus/RaftSessions", "LogFormat", collections("HashTreeCollections")),
     module("Consensus/RaftRuntime", "RaftNode", metrics),
-    module("Consensus/RaftTransport", "RaftRuntime", nio("NIOCore"), nio("NIOPosix"), tls),
+    module(
+      "Consensus/RaftTransport", "RaftRuntime", nio("NIOCore"), nio("NIOPosix"), tls,
+      nioForTLS("NIOTLS"), nioForTLS("NIOEmbedded")),
     module("Consensus/RaftLog", "RaftRuntime", "RaftTransport", tracing),
 
     module("Server/RESPCodec", "LogBuffers"),

@@ -152,11 +152,7 @@ public class ClusterNode: Service, @unchecked Sendable {
             + "group, and create a new instance to restart it")
       }
       guard runtime.load() == nil, !lifecycle.isStopRequested else { return }
-      _ = try prepare(&lifecycle, nil) {
-        try TCPHost(
-          logger: configuration.logger, certificates: configuration.certificates,
-          eventLoopGroup: configuration.eventLoopGroup)
-      }
+      _ = try prepare(&lifecycle, nil) { try configuration.makeHost() }
     }
     runtime.load()?.start()
   }

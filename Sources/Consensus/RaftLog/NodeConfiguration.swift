@@ -90,6 +90,13 @@ public struct NodeConfiguration: Sendable {
   /// `requestTimeout`, limited to a range in which clock arithmetic cannot overflow.
   var clampedTimeout: Duration { min(max(requestTimeout, .zero), .seconds(Int32.max)) }
 
+  /// Creates the host that runs a node with this configuration over TCP.
+  package func makeHost(bindPolicy: (any BindPolicy)? = nil) throws -> TCPHost {
+    try TCPHost(
+      logger: logger, certificates: certificates, eventLoopGroup: eventLoopGroup,
+      bindPolicy: bindPolicy, node: id, metrics: metrics)
+  }
+
   func validated() throws(NodeError) -> ReplicatedLogOptions {
     func invalid(_ message: String) -> NodeError {
       NodeError(code: .invalidOptions, message: message)

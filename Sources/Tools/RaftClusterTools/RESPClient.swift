@@ -11,8 +11,11 @@ package struct ClientError: Error, Sendable, CustomStringConvertible {
   package let description: String
   /// Whether the node may have received and executed the request.
   package let wasSent: Bool
+  /// Whether a password or a certificate is missing or was rejected, so that a retry cannot help.
+  package let isDenied: Bool
 
-  package init(_ description: String, wasSent: Bool = false) {
+  package init(_ description: String, wasSent: Bool = false, isDenied: Bool = false) {
+    self.isDenied = isDenied
     self.description = description
     self.wasSent = wasSent
   }
@@ -104,7 +107,7 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   private var input = ByteBuffer()
   private var isClosed = false
   /// The first TLS error on the connection.
-  private var tlsError: ClientError?
+  private var tlsFailure: TLSFailure?
   /// Closes the connection if no data arrives within the timeout.
   private var replyTimer: Scheduled<Void>?
 
@@ -114,7 +117,7 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
     _ commands: [[[UInt8]]], _ promise: EventLoopPromise<[Reply]>, on channel: any Channel
   ) {
     guard !isClosed else {
-      return promise.fail(ClientError("the connection is closed"))
+      return promise.fail(failure("the connection is closed", wasSent: false))
     }
     guard !commands.isEmpty else { return promise.succeed([]) }
     var output = ByteBuffer()
@@ -162,15 +165,21 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   func channelInactive(context: ChannelHandlerContext) {
     isClosed = true
     replyTimer?.cancel()
-    // A TLS error is assumed to be a failed handshake, in which case the node received no request.
-    let error =
-      tlsError ?? ClientError("the connection closed or timed out before the reply", wasSent: true)
+    // Only a failed handshake proves that the node received no request.
+    let wasSent = (tlsFailure?.kind ?? .other) == .other
+    let error = failure("the connection closed or timed out before the reply", wasSent: wasSent)
     for request in pending { request.promise.fail(error) }
     pending = []
   }
 
+  private func failure(_ fallback: String, wasSent: Bool) -> ClientError {
+    ClientError(
+      tlsFailure?.description ?? fallback, wasSent: wasSent,
+      isDenied: tlsFailure?.kind == .certificate)
+  }
+
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
-    tlsError = tlsError ?? ServerTLS.describeFailure(error).map { ClientError($0) }
+    tlsFailure = tlsFailure ?? error as? TLSFailure
     context.close(promise: nil)
   }
 }

@@ -33,4 +33,17 @@ enum WallClock {
     unsafe clock_gettime(CLOCK_REALTIME, &time)
     return UInt64(max(time.tv_sec, 0)) * 1000 + UInt64(time.tv_nsec) / 1_000_000
   }
+
+  /// Seconds since the Unix epoch.
+  static var seconds: Int { Int(milliseconds / 1000) }
+
+  /// Formats seconds since the Unix epoch as in RFC 3339, such as `2030-01-31T12:00:00Z`.
+  static func format(seconds: Int) -> String {
+    var time = time_t(seconds)
+    var fields = unsafe tm()
+    _ = unsafe gmtime_r(&time, &fields)
+    var text = [CChar](repeating: 0, count: 64)
+    let count = unsafe strftime(&text, 64, "%Y-%m-%dT%H:%M:%SZ", &fields)
+    return String(decoding: text[..<count].map { UInt8($0) }, as: UTF8.self)
+  }
 }

@@ -1,3 +1,4 @@
+package import CoreMetrics
 package import LogFormat
 import LogIO
 package import LogStorage
@@ -60,20 +61,27 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   ///   - eventLoopGroup: The application's group. The host uses one of its loops and never shuts it
   ///     down.
   ///   - bindPolicy: Restricts the listen addresses, or nil to allow all.
+  ///   - node: The ID with which the host's metrics are labeled.
+  ///   - metrics: Receives the expiry times of the certificates.
   /// - Throws: `NodeError` if the certificates or the group cannot be used, or if a lane's thread
   ///   cannot be started.
   package init(
     logger: Logger, certificates: Certificates? = nil, eventLoopGroup: (any EventLoopGroup)? = nil,
-    bindPolicy: (any BindPolicy)? = nil
+    bindPolicy: (any BindPolicy)? = nil, node: NodeID = 1,
+    metrics: any MetricsFactory = NOOPMetricsHandler.instance
   ) throws {
     self.bindPolicy = bindPolicy
-    tls = try certificates.map { try $0.loadTLS() }
     shared = try eventLoopGroup.map { try SharedEventLoop(in: $0) }
+    let tls = try certificates.map {
+      try ServerTLS($0, node: node, metrics: metrics, logger: logger)
+    }
+    self.tls = tls
     var workers: [HostLane: Worker] = [:]
     do throws(Errno) {
       for lane in HostLane.allCases { workers[lane] = try Worker() }
     } catch {
       for worker in workers.values { worker.stop() }
+      tls?.stop()
       throw NodeError(code: .threadCreationFailed, message: "cannot start a thread: \(error)")
     }
     self.workers = workers
@@ -142,6 +150,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   package func shutdown() async {
     isShutDown.withLock { $0 = true }
+    tls?.stop()
     // Drain the event loop first, because its remaining tasks may submit work to the lanes.
     if let shared { await shared.close() } else { try? await loop.submit {}.get() }
     for lane in HostLane.allCases { await workers[lane]!.shutdown() }

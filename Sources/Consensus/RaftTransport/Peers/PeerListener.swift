@@ -83,7 +83,7 @@ package final class PeerListener: @unchecked Sendable {
     let connection = InboundConnection(channel)
     connections.append(connection)
     channel.closeFuture.assumeIsolated().whenComplete { [self] _ in remove(connection) }
-    try tls?.addServerHandler(channel, authentication: .certificateRequired)
+    try tls?.addServerHandler(channel, for: .peer)
     let decoder = FrameDecoder(isHandshakeComplete: { connection.hello != nil }) { [weak self] in
       self?.receivedPartialFrame(on: connection)
     }
@@ -198,7 +198,7 @@ private final class PeerHandler: ChannelInboundHandler {
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
     // Report only framing and TLS errors. An ordinary network error is not the peer's fault.
-    if let reason = (error as? FrameError)?.reason ?? ServerTLS.describeFailure(error) {
+    if let reason = (error as? FrameError)?.reason ?? (error as? TLSFailure)?.description {
       reject(reason, context)
     } else {
       context.close(promise: nil)

@@ -6,8 +6,7 @@ import SystemPackage
 package enum SocketError {
   /// Returns the underlying TLS, DNS or `errno` failure, without NIO's wrapping.
   package static func reason(of error: any Error) -> String {
-    if let tlsFailure = ServerTLS.describeFailure(error) { return tlsFailure }
-    return switch error {
+    switch error {
     case let error as NIOConnectionError:
       error.connectionErrors.first.map { reason(of: $0.error) }
         ?? "no address of \(error.host) accepted the connection"

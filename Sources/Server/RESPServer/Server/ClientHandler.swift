@@ -4,6 +4,7 @@ import NIOCore
 import RESPCodec
 import RESPKeyspace
 import RaftLog
+import RaftTransport
 
 /// The channel handler for one client connection.
 ///
@@ -147,7 +148,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     (try? context?.channel.syncOptions?.getOption(.bufferedWritableBytes)) ?? 0
   }
 
-  func errorCaught(context: ChannelHandlerContext, error: any Error) { disconnect() }
+  func errorCaught(context: ChannelHandlerContext, error: any Error) {
+    let failure = error as? TLSFailure
+    disconnect(failure?.kind == .certificate ? failure?.description : nil)
+  }
 
   func read(context: ChannelHandlerContext) {
     if connection.shouldRead(isWritable: isWritable) {

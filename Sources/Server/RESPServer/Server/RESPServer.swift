@@ -141,7 +141,7 @@ package final class RESPServer: Service, @unchecked Sendable {
   }
 
   private func configurePipeline(_ channel: any Channel) throws {
-    try host.tls?.addServerHandler(channel, authentication: .anonymous)
+    try host.tls?.addServerHandler(channel, for: .client)
     try channel.pipeline.syncOperations.addHandler(service.makeHandler())
   }
 }

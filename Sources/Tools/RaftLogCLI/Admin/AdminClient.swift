@@ -22,8 +22,23 @@ struct ConnectionOptions: ParsableArguments {
   var requirepass: String?
 
   @Option(
+    help: .init(
+      """
+      The admin password, which replaces the client password. Prefer the environment variable \
+      RAFTLOG_ADMIN_PASSWORD.
+      """, valueName: "password"))
+  var adminPassword: String?
+
+  @Option(
     help: .init("Use TLS, and verify the nodes with this CA certificate (PEM).", valueName: "file"))
   var tlsCa: String?
+
+  @Option(
+    help: .init("A client certificate (PEM), for nodes with --tls-client-ca.", valueName: "file"))
+  var tlsCert: String?
+
+  @Option(help: .init("The private key for --tls-cert (PEM).", valueName: "file"))
+  var tlsKey: String?
 
   fileprivate var addresses: [(host: String, port: Int)] {
     at.split(separator: ",").compactMap { PeerAddress.hostAndPort($0) }
@@ -33,6 +48,9 @@ struct ConnectionOptions: ParsableArguments {
     guard addresses.count == at.split(separator: ",", omittingEmptySubsequences: false).count else {
       throw ValidationError("--at must be a comma-separated list of HOST:PORT addresses.")
     }
+    guard (tlsCert == nil) == (tlsKey == nil), tlsCert == nil || tlsCa != nil else {
+      throw ValidationError("A client certificate needs --tls-cert, --tls-key and --tls-ca.")
+    }
   }
 }
 
@@ -40,20 +58,30 @@ struct ConnectionOptions: ParsableArguments {
 struct AdminClient: Sendable {
   /// The nodes in `--at`. Their IDs are 0, because they are unknown.
   let nodes: [PeerAddress]
-  private let password: String?
+  /// The `AUTH` command, or `nil` if no password is set.
+  private let login: [String]?
   private let tls: ClientTLS?
 
   init(_ options: ConnectionOptions) throws {
     nodes = options.addresses.map { PeerAddress(id: 0, host: $0.host, port: $0.port) }
-    let environment = EnvironmentVariablesProvider().prefixKeys(with: "raftlog")
-    password =
-      options.requirepass
-      ?? ConfigReader(provider: environment).string(forKey: "requirepass", isSecret: true)
+    let environment = ConfigReader(
+      provider: EnvironmentVariablesProvider().prefixKeys(with: "raftlog"))
+    func login(_ user: String, _ password: String?) -> [String]? {
+      guard let password, !password.isEmpty else { return nil }
+      return ["AUTH", user, password]
+    }
+    self.login =
+      login("admin", options.adminPassword) ?? login("default", options.requirepass)
+      ?? login("admin", environment.string(forKey: "admin-password", isSecret: true))
+      ?? login("default", environment.string(forKey: "requirepass", isSecret: true))
+    let identity = options.tlsCert.flatMap { certificate in
+      options.tlsKey.map { (certificate: certificate, key: $0) }
+    }
     tls = try options.tlsCa.map { path in
-      do throws(ServerTLS.Failure) {
-        return try ClientTLS(authority: path)
+      do throws(TLSFailure) {
+        return try ClientTLS(authority: path, identity: identity)
       } catch {
-        throw CommandFailure(.usage, "--tls-ca: \(error)")
+        throw CommandFailure(.usage, "TLS: \(error)")
       }
     }
   }
@@ -100,22 +128,48 @@ struct AdminClient: Sendable {
   ///   - node: The node's client address.
   ///   - timeout: How long to wait for the reply, or `nil` to wait indefinitely.
   /// - Returns: The reply, which may be an error reply.
+  /// - Throws: `ClientError` if the connection fails or the node denies access.
   func send(
     _ arguments: [String], to node: PeerAddress, timeout: TimeAmount? = .seconds(2)
   ) async throws(ClientError) -> Reply {
     let client = try await RESPClient.connect(
       host: node.host, port: node.port, timeout: timeout, tls: tls)
-    var commands = [arguments]
-    if let password { commands.insert(["AUTH", password], at: 0) }
     do throws(ClientError) {
-      let replies = try await client.send(commands.map { $0.map { Array($0.utf8) } })
+      try await authenticate(client)
+      let reply = try await client.send(arguments)
+      try Self.checkAccess(reply)
       await client.close()
-      if replies.count > 1, case .error(let reason) = replies[0] { throw ClientError(reason) }
-      return replies[replies.count - 1]
+      return reply
     } catch {
       await client.close()
       throw error
     }
+  }
+
+  /// Waits for the reply to `AUTH`. A pipelined command could run even if `AUTH` failed.
+  private func authenticate(_ client: RESPClient) async throws(ClientError) {
+    guard let login else { return }
+    let reply: Reply
+    do {
+      reply = try await client.send(login)
+    } catch {
+      // The caller's command has not been sent.
+      throw ClientError(error.description, isDenied: error.isDenied)
+    }
+    try Self.checkAccess(reply)
+    if case .error(let reason) = reply { throw ClientError(reason) }
+  }
+
+  private static func checkAccess(_ reply: Reply) throws(ClientError) {
+    guard case .error(let reason) = reply else { return }
+    let remedy: String
+    switch reason.prefix(while: { $0 != " " }) {
+    case "NOAUTH": remedy = "set RAFTLOG_REQUIREPASS or RAFTLOG_ADMIN_PASSWORD"
+    case "WRONGPASS": remedy = "check RAFTLOG_ADMIN_PASSWORD and RAFTLOG_REQUIREPASS"
+    case "NOPERM": remedy = "set RAFTLOG_ADMIN_PASSWORD"
+    default: return
+    }
+    throw ClientError("\(reason) (\(remedy))", isDenied: true)
   }
 
   private static func parseStatus(_ reply: Reply) throws(ClientError) -> [String: String] {
@@ -139,6 +193,7 @@ struct NodeStatusReport: Sendable {
   var node: PeerAddress
   var result: Result<[String: String], ClientError>
 
+  var error: ClientError? { if case .failure(let error) = result { error } else { nil } }
   var address: String { node.address }
   var term: Term { self["term"].flatMap { Term($0) } ?? 0 }
 

@@ -13,7 +13,8 @@ struct Members: ParsableCommand {
 
       Exit status:
          0  success
-         5  the leader is unavailable, or the outcome of the change is unknown
+         5  the leader is unavailable, access was denied, or the outcome of the
+            change is unknown
         65  the leader rejected the change
       """,
     subcommands: [List.self, Add.self, Replace.self, Promote.self, Remove.self],

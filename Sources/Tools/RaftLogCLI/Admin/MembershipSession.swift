@@ -123,12 +123,17 @@ struct MembershipSession {
       {
         return (reports[i].node, fields)
       }
+      let errors = reports.compactMap { node in node.error.map { "\(node.address): \($0)" } }
+      // Waiting cannot help if no node has answered and the credentials are wrong.
+      if errors.count == reports.count, reports.contains(where: { $0.error?.isDenied == true }) {
+        throw CommandFailure(.ioError, errors.joined(separator: "\n  "))
+      }
       guard ContinuousClock.now < deadline else {
         let reportedLeader = reports.compactMap { $0["leader"] }.first { $0 != "none" }
-        throw CommandFailure(
-          .ioError,
+        let summary =
           reportedLeader.map { "the leader, node \($0), is unreachable; list its address in --at" }
-            ?? "no leader found; check that a majority of the voters is running")
+            ?? "no leader found; check that a majority of the voters is running"
+        throw CommandFailure(.ioError, ([summary] + errors).joined(separator: "\n  "))
       }
       Pause.milliseconds(100)
     }

@@ -15,7 +15,8 @@ struct Scrub: ParsableCommand {
       Exit status:
         0  no corruption was found, or all of it was repaired
         2  a node could not repair its log, or replied with another error
-        5  a node is unreachable; the remaining nodes were not scrubbed
+        5  a node is unreachable or denied access; the remaining nodes were not
+           scrubbed
       """)
 
   @OptionGroup var connection: ConnectionOptions

@@ -142,6 +142,14 @@ struct ServeOptions: ParsableArguments {
     help: .init("The CA certificate that signs all node certificates (PEM).", valueName: "file"))
   var tlsCa: String?
 
+  @Option(
+    help: .init(
+      """
+      Require clients to present a certificate of this CA or of --tls-ca (PEM). Certificates of \
+      this CA cannot act as peers.
+      """, valueName: "file"))
+  var tlsClientCa: String?
+
   @Flag(
     help: """
       Allow addresses other than loopback without TLS or --requirepass. Anyone who can reach them \

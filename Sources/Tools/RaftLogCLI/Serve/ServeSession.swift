@@ -42,14 +42,13 @@ struct ServeSession: Sendable {
     configuration.options = settings.node
     configuration.logger = logger
     configuration.metrics = metrics
+    configuration.certificates = settings.certificates
     // Disable the node's own retries. `RESPServer` and `propose` retry instead, so that they can
     // give up when the client disconnects or the input is stopped.
     configuration.requestTimeout = .zero
     let node = Node(configuration: configuration)
     let exposure = try ExposurePolicy(settings, logger: logger)
-    let host = try node.prepare {
-      try TCPHost(logger: logger, certificates: settings.certificates, bindPolicy: exposure)
-    }
+    let host = try node.prepare { try configuration.makeHost(bindPolicy: exposure) }
     self.exposure = exposure
     server = settings.server.map { RESPServer(node, on: host, $0, logger: host.logger) }
     let monitor = NodeMonitor(node, metrics)

@@ -73,6 +73,10 @@ struct ServeSettings {
     } else if !files.isEmpty {
       throw CommandFailure(.usage, "tls-cert, tls-key and tls-ca must be set together")
     }
+    certificates?.clientAuthority = sources["tls-client-ca"]
+    if certificates == nil, sources["tls-client-ca"] != nil {
+      throw CommandFailure(.usage, "tls-client-ca requires tls-cert, tls-key and tls-ca")
+    }
     isInsecure = try sources.flag("insecure")
     let leaderTimeout = try sources.duration("leader-timeout")
     let password = try sources.password("requirepass")
