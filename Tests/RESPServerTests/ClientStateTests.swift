@@ -118,6 +118,89 @@ import Testing
     }
   }
 
+  @Test(arguments: [
+    "RAFT TRANSFER 1", "RAFT SNAPSHOT", "raft scrub", "RAFT ADD 2 h:1", "RAFT ADD 2 h:1 LEARNER",
+    "RAFT REPLACE 1 2 h:1", "RAFT PROMOTE 2", "RAFT REMOVE 1", "CLIENT KILL ID 9", "CLIENT LIST",
+    "CLIENT UNBLOCK 9",
+  ])
+  func administrativeCommandRequiresAdminUser(command: String) async throws {
+    let name = command.lowercased().split(separator: " ").prefix(2).joined(separator: "|")
+    try await withServer {
+      $0.adminPassword = Array("root".utf8)
+    } _: { port in
+      try await Client.withConnection(port) { client in
+        try await client.expect(
+          """
+          \(command)
+          -NOPERM this user has no permissions to run the '\(name)' command
+          MULTI
+          +OK
+          \(command)
+          -ERR Command not allowed inside a transaction
+          EXEC
+          -EXECABORT Transaction discarded because of previous errors.
+          """)
+      }
+    }
+  }
+
+  @Test func adminRightsLastUntilResetOrAnotherLogin() async throws {
+    let wrong = "-WRONGPASS invalid username-password pair or user is disabled."
+    let denied = "-NOPERM this user has no permissions to run the 'client|unblock' command"
+    try await withServer {
+      $0.password = Array("secret".utf8)
+      $0.adminPassword = Array("root".utf8)
+    } _: { port in
+      try await Client.withConnection(port) { client in
+        try await client.expect(
+          """
+          AUTH root
+          \(wrong)
+          AUTH admin secret
+          \(wrong)
+          AUTH admin root
+          +OK
+          CLIENT UNBLOCK 9
+          :0
+          SET a 1
+          +OK
+          AUTH secret
+          +OK
+          CLIENT UNBLOCK 9
+          \(denied)
+          HELLO 2 AUTH admin root FOO
+          -ERR Syntax error in HELLO option 'FOO'
+          CLIENT UNBLOCK 9
+          \(denied)
+          AUTH admin root
+          +OK
+          RESET
+          +RESET
+          CLIENT UNBLOCK 9
+          -NOAUTH Authentication required.
+          AUTH secret
+          +OK
+          CLIENT UNBLOCK 9
+          \(denied)
+          """)
+      }
+    }
+  }
+
+  @Test func adminUserDoesNotExistWithoutAdminPassword() async throws {
+    try await withServer { port in
+      try await Client.withConnection(port) { client in
+        try await client.expect(
+          """
+          AUTH admin anything
+          -WRONGPASS invalid username-password pair or user is disabled.
+          CLIENT UNBLOCK 9
+          :0
+          """)
+      }
+    }
+  }
+
   @Test func multiQueuesCommandsUntilExecOrDiscard() async throws {
     try await withServer { port in
       try await Client.withConnection(port) { client in

@@ -19,6 +19,15 @@ enum ServerRequest {
   /// `WAIT`, which waits for replicas to receive this client's writes.
   case waitForReplicas(atLeast: Int64, timeoutMilliseconds: Int64)
   case raft(RaftCommand)
+
+  /// Whether the request changes the cluster, starts maintenance or concerns other clients.
+  fileprivate var isAdministrative: Bool {
+    switch self {
+    case .info, .waitForReplicas, .clients(.info), .raft(.status), .raft(.members), .raft(.leader):
+      false
+    case .clients, .raft: true
+    }
+  }
 }
 
 // Commands that operate on the state of the connection.
@@ -27,7 +36,13 @@ extension ClientState {
   mutating func dispatch(_ kind: RequestKind, _ arguments: [[UInt8]]) -> DispatchResult {
     do throws(CommandError) {
       switch kind {
-      case .server(let command): return try dispatch(command, arguments)
+      case .server(let command):
+        let result = try dispatch(command, arguments)
+        if case .serverRequest(let request) = result, request.isAdministrative, !mayAdminister {
+          let name = arguments.prefix(2).map(\.lowercasedString).joined(separator: "|")
+          throw CommandError("NOPERM this user has no permissions to run the '\(name)' command")
+        }
+        return result
       case .queue(let isWrite): return .reply(try queue(arguments, isWrite: isWrite))
       case .rejected(let error): throw error
       case .http: return .close(nil)
@@ -129,7 +144,7 @@ extension ClientState {
   /// Handles `HELLO [version [AUTH user password] [SETNAME name]]`. An error leaves the state
   /// unchanged.
   private mutating func hello(_ arguments: inout Arguments) throws(CommandError) -> Reply {
-    var (version, name, isAuthenticated) = (version, name, isAuthenticated)
+    var (version, name, user) = (version, name, user)
     if !arguments.isAtEnd {
       guard let number = Int64(decimal: arguments.next()) else {
         throw CommandError("ERR Protocol version is not an integer or out of range")
@@ -141,8 +156,7 @@ extension ClientState {
     }
     while !arguments.isAtEnd {
       if arguments.remaining > 2, arguments.consumeKeyword("AUTH") {
-        try verifyCredentials(user: arguments.next(), password: arguments.next())
-        isAuthenticated = true
+        user = try verifyCredentials(name: arguments.next(), password: arguments.next())
       } else if arguments.consumeOption("SETNAME") {
         name = try Self.validateAttribute(arguments.next(), "Client names")
       } else {
@@ -150,8 +164,8 @@ extension ClientState {
         throw CommandError("ERR Syntax error in HELLO option '\(option)'")
       }
     }
-    guard isAuthenticated else { throw .helloRequiresAuth }
-    (self.version, self.name, self.isAuthenticated) = (version, name, isAuthenticated)
+    guard user != nil else { throw .helloRequiresAuth }
+    (self.version, self.name, self.user) = (version, name, user)
     return .map([
       .init(.bulk("server"), .bulk("redis")),
       .init(.bulk("version"), .bulk(ServerOptions.redisVersion)),
@@ -170,16 +184,17 @@ extension ClientState {
         "ERR AUTH <password> called without any password configured for the default user. Are you "
           + "sure your configuration is correct?")
     }
-    let user = arguments.remaining == 2 ? arguments.next() : Array("default".utf8)
-    try verifyCredentials(user: user, password: arguments.next())
-    isAuthenticated = true
+    let name = arguments.remaining == 2 ? arguments.next() : Array("default".utf8)
+    user = try verifyCredentials(name: name, password: arguments.next())
     return .ok
   }
 
-  private func verifyCredentials(user: [UInt8], password: [UInt8]) throws(CommandError) {
-    let passwordMatches = options.password.map { password.constantTimeEquals($0) } ?? true
-    guard passwordMatches, user == Array("default".utf8) else {
-      throw CommandError("WRONGPASS invalid username-password pair or user is disabled.")
+  private func verifyCredentials(name: [UInt8], password: [UInt8]) throws(CommandError) -> User {
+    switch User(rawValue: String(decoding: name, as: UTF8.self)) {
+    case .default? where options.password.map(password.constantTimeEquals) ?? true: return .default
+    case .admin? where options.adminPassword.map(password.constantTimeEquals) ?? false:
+      return .admin
+    default: throw CommandError("WRONGPASS invalid username-password pair or user is disabled.")
     }
   }
 

@@ -14,11 +14,19 @@ struct ClientState: ~Copyable {
   var version = ProtocolVersion.resp2
   var name: [UInt8] = []
   var library = Library()
-  var isAuthenticated: Bool
+  /// The user that the client acts as, or `nil` if it must authenticate first.
+  var user: User?
   /// Whether reads use this node's possibly stale state and skip ReadIndex. Set by `READONLY`.
   var readsLocally = false
   var transaction: QueuedTransaction?
   var replyMode = ReplyMode.all
+
+  var isAuthenticated: Bool { user != nil }
+  var mayAdminister: Bool { user == .admin || options.adminPassword == nil }
+
+  enum User: String {
+    case `default`, admin
+  }
 
   /// The client library, as reported with `CLIENT SETINFO`.
   struct Library {
@@ -38,7 +46,7 @@ struct ClientState: ~Copyable {
   init(id: UInt64, _ options: ServerOptions) {
     self.id = id
     self.options = options
-    isAuthenticated = options.password == nil
+    user = options.password == nil ? .default : nil
   }
 
   /// How a request must be handled, given the state of the connection.

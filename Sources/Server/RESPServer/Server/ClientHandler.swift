@@ -336,7 +336,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       + "age=\((now - connectedAt).components.seconds) "
       + "idle=\((now - lastReadAt).components.seconds) flags=\(flags) db=0 "
       + "multi=\(connection.client.transaction?.count ?? -1) qbuf=\(connection.unparsedBytes) "
-      + "tot-mem=\(chargedBytes) user=default resp=\(connection.client.version.rawValue) "
+      + "tot-mem=\(chargedBytes) user=\((connection.client.user ?? .default).rawValue) "
+      + "resp=\(connection.client.version.rawValue) "
       + "lib-name=\(text(connection.client.library.name)) "
       + "lib-ver=\(text(connection.client.library.version))"
   }

@@ -6,6 +6,9 @@ package struct ServerOptions: Sendable {
   package var port: Int
   /// The password that clients must authenticate with, or `nil` to disable authentication.
   package var password: [UInt8]?
+  /// The password of the user `admin`. If it is set, only that user may run administrative
+  /// commands. Otherwise the user does not exist, and every authenticated client may run them.
+  package var adminPassword: [UInt8]?
   /// The maximum size of a request, in bytes. The limit also applies to an entire `MULTI`
   /// transaction, because a transaction is one log entry.
   package var requestBytesMax = 4 << 20

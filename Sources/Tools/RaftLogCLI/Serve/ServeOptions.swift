@@ -132,6 +132,14 @@ struct ServeOptions: ParsableArguments {
 
   @Option(
     help: .init(
+      """
+      Allow membership changes and other administrative commands only after `AUTH admin PASSWORD`. \
+      Prefer the --config file.
+      """, valueName: "password"))
+  var adminPassword: String?
+
+  @Option(
+    help: .init(
       "This node's certificate (PEM). Enables TLS for peers and clients.", valueName: "file"))
   var tlsCert: String?
 

@@ -80,19 +80,25 @@ struct ServeSettings {
     isInsecure = try sources.flag("insecure")
     let leaderTimeout = try sources.duration("leader-timeout")
     let password = try sources.password("requirepass")
+    let adminPassword = try sources.password("admin-password")
+    if password != nil, password == adminPassword {
+      throw CommandFailure(.usage, "admin-password equals requirepass; use different passwords")
+    }
     let client = try sources.address("client") ?? (isAlone ? (host: "127.0.0.1", port: 6379) : nil)
     clientAddress = try Self.advertisedAddress(
       of: client, peerHost: peers.first { $0.id == number }?.host, sources)
     server = client.map { host, port in
       var server = ServerOptions(host: host, port: port)
       server.password = password
+      server.adminPassword = adminPassword
       server.leaderTimeout = leaderTimeout ?? server.leaderTimeout
       server.version = Program.version
       return server
     }
-    if server == nil, sources["requirepass"] != nil {
+    for name in ["requirepass", "admin-password", "tls-client-ca"]
+    where server == nil && sources[name] != nil {
       throw CommandFailure(
-        .usage, "requirepass applies only to Redis clients; set --client or remove requirepass")
+        .usage, "\(name) applies only to Redis clients; set --client or remove \(name)")
     }
   }
 
@@ -171,12 +177,13 @@ struct ServeSettings {
 /// Looks up settings on the command line, then in the environment, then in the configuration file.
 struct SettingsReader {
   private let reader: ConfigReader
+  private static let secrets = ["requirepass", "admin-password"]
 
   init(_ options: ServeOptions) throws {
     var values: [AbsoluteConfigKey: ConfigValue] = [:]
     for (name, value) in options.specifiedValues {
       values[AbsoluteConfigKey([name])] = ConfigValue(
-        .string(value), isSecret: name == "requirepass")
+        .string(value), isSecret: Self.secrets.contains(name))
     }
     let environment = EnvironmentVariablesProvider().prefixKeys(with: "raftlog")
     var providers: [any ConfigProvider] = [
@@ -203,9 +210,11 @@ struct SettingsReader {
       if line.isEmpty || line.hasPrefix("#") { continue }
       let parts = line.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
       guard parts.count == 2, names.contains(String(parts[0])) else {
+        // Show only the name, because the rest of a malformed line may be a password.
+        let name = line.prefix { $0.isLetter || $0.isNumber || $0 == "_" }
         throw CommandFailure(
           .usage,
-          "\(path), line \(i + 1): invalid setting '\(parts[0])'; use NAME=value, where NAME is "
+          "\(path), line \(i + 1): invalid setting '\(name)'; use NAME=value, where NAME is "
             + "one of \(names.joined(separator: ", "))")
       }
       values[String(parts[0])] = parts[1].unquoted
@@ -219,7 +228,7 @@ struct SettingsReader {
   }
 
   subscript(name: String) -> String? {
-    reader.string(forKey: ConfigKey([name]), isSecret: name == "requirepass")
+    reader.string(forKey: ConfigKey([name]), isSecret: Self.secrets.contains(name))
   }
 
   func address(_ name: String) throws -> (host: String, port: Int)? {
