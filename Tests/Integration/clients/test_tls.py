@@ -1,6 +1,8 @@
 """TLS for clients, and mutual TLS between peers."""
 
 import contextlib
+import os
+import re
 import socket
 import ssl
 from pathlib import Path
@@ -8,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from harness import resp
-from harness.cluster import HOST, Node, client_addresses
-from harness.process import TIMEOUT, Exit, raftlog, run
+from harness.certificates import Authority
+from harness.cluster import HOST, Node, client_addresses, free_port
+from harness.process import TIMEOUT, Exit, raftlog, run, spawn
 
 pytestmark = pytest.mark.needs("openssl")
 
@@ -20,26 +23,10 @@ SETTINGS = {
 }
 
 
-def create_certificate(name):
-    """Creates NAME.key and NAME.pem, signed by a new certificate authority, NAME-ca.pem."""
-    ca = f"{name}-ca"
-    request = "req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
-    # Python 3.13 and later require the key usage and the authority key identifier.
-    self_signed = "-x509 -days 2 -addext keyUsage=critical,keyCertSign"
-    Path("extensions").write_text(f"subjectAltName=IP:{HOST}\nauthorityKeyIdentifier=keyid\n")
-    issuer = f"-CA {ca}.pem -CAkey {ca}.key -CAcreateserial"
-    for command in (
-        f"{request} -subj /CN={ca} -keyout {ca}.key -out {ca}.pem {self_signed}",
-        f"{request} -subj /CN={name} -keyout {name}.key -out {name}.csr",
-        f"x509 -req -in {name}.csr -out {name}.pem -days 2 -extfile extensions {issuer}",
-    ):
-        run("openssl", *command.split())
-
-
 @pytest.fixture(autouse=True)
 def tls(scratch, cluster, monkeypatch):
-    create_certificate("node")
-    create_certificate("foreign")
+    Authority("node-ca").issue("node")
+    Authority("foreign-ca").issue("foreign")
     for name, value in SETTINGS.items():
         monkeypatch.setenv(name, value)
     cluster.client_options = {"ssl": True, "ssl_ca_certs": "node-ca.pem"}
@@ -115,3 +102,26 @@ def test_mismatched_key_is_reported_with_both_file_names(cluster):
     node.start(peers=[node], env={"RAFTLOG_TLS_KEY": "foreign.key"})
     assert node.wait() == Exit.USAGE
     assert "node.pem" in node.stderr and "foreign.key" in node.stderr
+
+
+def test_tls_allows_network_address_with_warning_about_anonymous_clients(cluster):
+    node = cluster.start("--client", f"0.0.0.0:{free_port()}", size=1)[1]
+    assert "client port is unauthenticated" in node.stderr
+
+
+def test_tls_error_after_request_reports_unknown_outcome():
+    """A fake leader receives the change, and then sends a corrupt TLS record."""
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain("node.pem", "node.key")
+    with socket.create_server((HOST, 0)) as server:
+        server.settimeout(TIMEOUT)
+        options = ["--at", f"{HOST}:{server.getsockname()[1]}", "--tls-ca", "node-ca.pem"]
+        command = spawn("raftlog", "members", "remove", 2, *options, stderr="error")
+        while True:
+            with context.wrap_socket(server.accept()[0], server_side=True) as client:
+                if b"REMOVE" in client.recv(1000):
+                    os.write(client.fileno(), b"\x17\x03\x03\x00\x20" + bytes(32))
+                    assert command.wait(TIMEOUT) == Exit.IO_ERROR
+                    break
+                client.sendall(b"$13\r\nrole:leader\r\n\r\n")
+    assert re.search("TLS: .*may have been applied", Path("error").read_text())
