@@ -194,7 +194,7 @@ def full_memory(soak):
 
 def served_certificate(node, port, identity):
     context = ssl.create_default_context(cafile=node.cluster.authority.certificate)
-    context.load_cert_chain(*identity)
+    context.load_cert_chain(identity.certificate, identity.key)
     with (
         contextlib.suppress(OSError),
         socket.create_connection((node.host, port), TIMEOUT) as connection,

@@ -40,7 +40,11 @@ def _sign(name, issuer, extensions, start, end):
     )
     Path("ca.cnf").write_text(CONFIGURATION.format(name=issuer))
     Path(f"{issuer}.index").touch()
-    signer = "-selfsign -keyfile new.key" if issuer == name else f"-cert {issuer}.pem -keyfile {issuer}.key"
+    signer = (
+        "-selfsign -keyfile new.key"
+        if issuer == name
+        else f"-cert {issuer}.pem -keyfile {issuer}.key"
+    )
     for command in (
         f"req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name}"
         " -keyout new.key -out request.csr",
@@ -58,7 +62,9 @@ class Authority:
     def __init__(self, name, parent=None, start=-DAY, end=365 * DAY):
         self.name = name
         extensions = "basicConstraints=critical,CA:true\nkeyUsage=critical,keyCertSign"
-        self.certificate, _, self.expiry = _sign(name, (parent or self).name, extensions, start, end)
+        self.certificate, _, self.expiry = _sign(
+            name, (parent or self).name, extensions, start, end
+        )
 
     def issue(self, name, address=HOST, start=-DAY, end=90 * DAY):
         """Creates or replaces NAME.pem and NAME.key, for a host with this IP address."""
