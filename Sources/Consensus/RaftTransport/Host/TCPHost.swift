@@ -72,8 +72,10 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   ) throws {
     self.bindPolicy = bindPolicy
     shared = try eventLoopGroup.map { try SharedEventLoop(in: $0) }
+    let queue = LogMessageQueue.serving(logger)
+    (messageQueue, self.logger) = (queue, queue.wrap(logger))
     let tls = try certificates.map {
-      try ServerTLS($0, node: node, metrics: metrics, logger: logger)
+      try ServerTLS($0, node: node, metrics: metrics, logger: queue.wrap(logger))
     }
     self.tls = tls
     var workers: [HostLane: Worker] = [:]
@@ -85,8 +87,6 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
       throw NodeError(code: .threadCreationFailed, message: "cannot start a thread: \(error)")
     }
     self.workers = workers
-    let queue = LogMessageQueue.serving(logger)
-    (messageQueue, self.logger) = (queue, queue.wrap(logger))
     if let shared {
       (group, loop) = (nil, shared.loop)
     } else {

@@ -132,7 +132,7 @@ struct MembershipSession {
         let reportedLeader = reports.compactMap { $0["leader"] }.first { $0 != "none" }
         let summary =
           reportedLeader.map { "the leader, node \($0), is unreachable; list its address in --at" }
-            ?? "no leader found; check that a majority of the voters is running"
+          ?? "no leader found; check that a majority of the voters is running"
         throw CommandFailure(.ioError, ([summary] + errors).joined(separator: "\n  "))
       }
       Pause.milliseconds(100)
