@@ -11,6 +11,7 @@ DOCUMENTS = [
     for pattern in (
         "*.md",
         "Docs/*.md",
+        "Docs/Deploy/*.md",
         "Docs/Examples/*.md",
         "Docs/Guides/*.md",
         "Docs/Internals/*.md",
@@ -18,6 +19,7 @@ DOCUMENTS = [
     for path in sorted(REPOSITORY.glob(pattern))
 ]
 EXAMPLES = ["Docs/Examples/Package.swift", "Docs/Examples/Sources/*/*", "Docs/Examples/Tests/*/*"]
+DEPLOYMENT = ["Docs/Deploy/*.service", "Docs/Deploy/*.y*ml"]
 
 
 def read(*patterns):
@@ -48,7 +50,7 @@ def test_cited_identifiers_exist():
     sources = ("Sources/**/*.swift", "Tests/*/**/*.swift", "Fuzz/Sources/**/*.swift")
     names = {p.stem for pattern in sources for p in REPOSITORY.glob(pattern)}
     names |= {p.name for p in REPOSITORY.glob("Tests/*")}
-    code = read(*sources, "Package.swift", *EXAMPLES, "Docs/Deploy/*")
+    code = read(*sources, "Package.swift", *EXAMPLES, *DEPLOYMENT)
     names |= set(re.findall(r"\w+", code))
     unknown = [
         f"{document.name}: {name}"
