@@ -5,6 +5,8 @@
 #   Tests/setup.sh python      the Python packages of the tests, in .build/venv
 #   Tests/setup.sh [test]      both, and the tools of the default test tier
 #   Tests/setup.sh extended    also the tools of the extended tier, including a browser
+#   Tests/setup.sh containers  Buildah, a Debian base system, Compose and a Kubernetes API server;
+#                              needs micromamba and takes minutes
 #   Tests/setup.sh measure     what `logbench all` and `logbench cost` need
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -13,8 +15,9 @@ case ${1:-test} in
   build | python) groups=$1 ;;
   test) groups="build python test" ;;
   extended) groups="build python test extended" ;;
+  containers) groups="build python test containers" ;;
   measure) groups="build measure" ;;
-  *) echo "usage: $0 [build | python | test | extended | measure]" >&2; exit 64 ;;
+  *) echo "usage: $0 [build | python | test | extended | containers | measure]" >&2; exit 64 ;;
 esac
 
 missing=()
@@ -41,16 +44,22 @@ for group in $groups; do
     extended)
       has valgrind || add valgrind
       has strip || add binutils
+      has haproxy || add haproxy
+      has prometheus || add prometheus
+      has systemd-analyze || add systemd
       has chromium || add chromium ;;
+    containers)
+      has micromamba || { echo "micromamba is not on PATH; install it first" >&2; exit 1; }
+      for tool in buildah debootstrap; do has "$tool" || add "$tool"; done ;;
     measure)
       has redis-server || add redis-server redis
       has valgrind || add valgrind ;;
   esac
 done
 
+as_root=(env DEBIAN_FRONTEND=noninteractive)
+[ "$(id -u)" -eq 0 ] || as_root=(sudo "${as_root[@]}")
 install_packages() {
-  local as_root=(env DEBIAN_FRONTEND=noninteractive)
-  [ "$(id -u)" -eq 0 ] || as_root=(sudo "${as_root[@]}")
   if [ "$(uname)" = Darwin ]; then
     has brew && brew install "$@"
   else
@@ -64,6 +73,24 @@ if [ ${#missing[@]} -gt 0 ]; then
     echo "cannot install ${missing[*]}; install these packages as root, then try again" >&2
     exit 1
   }
+  # Debian starts the servers that it installs, but the tests run their own.
+  for package in "${missing[@]}"; do
+    if [[ -d /run/systemd/system && $package =~ ^(haproxy|prometheus)$ ]]; then
+      "${as_root[@]}" systemctl disable --now "$package"
+    fi
+  done
+fi
+
+if [[ $groups == *containers* ]]; then
+  tools=$PWD/.build/containers
+  [ -d "$tools/conda" ] || micromamba create --quiet --yes --prefix "$tools/conda" \
+    --channel conda-forge docker-compose etcd kubernetes-client kubernetes-server
+  if [ ! -f "$tools/debian.tar" ]; then
+    echo "installing a Debian base system in $tools/debian.tar" >&2
+    "${as_root[@]}" debootstrap --variant=minbase bookworm "$tools/debian" >/dev/null
+    "${as_root[@]}" tar -C "$tools/debian" --exclude='*.deb' -cf "$tools/debian.tar" .
+    "${as_root[@]}" rm -rf --one-file-system "$tools/debian"
+  fi
 fi
 
 venv=.build/venv

@@ -52,10 +52,11 @@ def pytest_report_header(config):
 
 
 def pytest_collection_modifyitems(config, items):
-    """Leaves out the extended tests and benchmarks that were not requested."""
+    """Leaves out the extended tests, benchmarks and container tests that were not requested."""
     named = {(config.invocation_params.dir / a.split("::")[0]).resolve() for a in config.args}
     optional = [item for item in items if item.path.resolve() not in named]
-    omitted = {item for item in optional if item.get_closest_marker("benchmark")}
+    on_request = ("benchmark", "containers")
+    omitted = {item for item in optional if any(map(item.get_closest_marker, on_request))}
     if not config.option.extended:
         extended = [item for item in optional if item.get_closest_marker("extended")]
         if config.option.part:
@@ -131,7 +132,8 @@ def prerequisites(request):
     for marker in request.node.iter_markers("needs"):
         for program in marker.args:
             if not shutil.which(program):
-                tier = "extended" if request.node.get_closest_marker("extended") else "test"
+                tiers = filter(request.node.get_closest_marker, ("extended", "containers"))
+                tier = next(tiers, "test")
                 unavailable(f"needs {program}; run `Tests/setup.sh {tier}`")
 
 

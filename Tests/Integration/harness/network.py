@@ -36,7 +36,7 @@ MS_BIND, MS_REC, MS_SLAVE, MNT_DETACH = 1 << 12, 1 << 14, 1 << 19, 2
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 
 
-def _mount(source, target, type="", flags=0, options=""):
+def mount(source, target, type="", flags=0, options=""):
     source, target, type, options = map(os.fsencode, (source, target, type, options))
     system_call("mount", source, target, type, ctypes.c_ulong(flags), options)
 
@@ -89,7 +89,7 @@ class NetworkNode(Node):
         system_call("setns", self.namespace, CLONE_NEWNET)
         system_call("unshare", CLONE_NEWNS)
         for name, file in self.etc.items():
-            _mount(file, f"/etc/{name}", flags=MS_BIND)
+            mount(file, f"/etc/{name}", flags=MS_BIND)
         if self.memory_bytes:
             resource.setrlimit(resource.RLIMIT_DATA, (self.memory_bytes, self.memory_bytes))
 
@@ -117,7 +117,7 @@ class NetworkCluster(Cluster, contextlib.AbstractContextManager):
         try:
             # The thread keeps this mount namespace. As a slave, it propagates no mount to the host.
             system_call("unshare", CLONE_NEWNS)
-            _mount("", "/", flags=MS_REC | MS_SLAVE)
+            mount("", "/", flags=MS_REC | MS_SLAVE)
             self._open("/dev/net/tun", os.O_RDWR)
         except OSError as error:
             unavailable(f"cannot create namespaces and tun devices: {error}")
@@ -130,7 +130,7 @@ class NetworkCluster(Cluster, contextlib.AbstractContextManager):
             devices[id] = self._connect(node, clients)
             node.memory_bytes = memory_bytes
             if volume_bytes:
-                _mount("volume", node.volume, "tmpfs", options=f"size={volume_bytes},mode=755")
+                mount("volume", node.volume, "tmpfs", options=f"size={volume_bytes},mode=755")
                 self._cleanup.callback(system_call, "umount2", bytes(node.volume), MNT_DETACH)
             self.nodes.append(node)
         namespaces = [clients, *(node.namespace for node in self)]
