@@ -33,6 +33,7 @@ import Testing
     var withTerm = hello()
     withTerm.observedTerm = 12
     withTerm.acknowledgedIndex = 34
+    withTerm.excludingConfiguration = 56
     withTerm.isRecipientRolledBack = true
     for hello in [
       hello(), hello(isBootstrapped: false, boots: 1...16), withoutGroup, withTerm, withAddress,

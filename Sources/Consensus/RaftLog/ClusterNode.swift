@@ -171,6 +171,24 @@ public class ClusterNode: Service, @unchecked Sendable {
     try result.get()
   }
 
+  /// Returns whether the node can serve requests and, if not, why. Use it for readiness probes.
+  ///
+  /// The call does not wait for the disk, the state machine or the network, and may be made before
+  /// the node runs and after it has stopped.
+  ///
+  /// Unless the node is catching up, it also fails the requests that have waited for it for a few
+  /// seconds. Writes that may have been accepted fail with `unknownOutcome` or `unknownOutput`, and
+  /// other requests with `notLeader` once `NodeConfiguration.requestTimeout` has expired. A removed
+  /// node does not wait for that timeout.
+  public final func readiness() async -> Readiness {
+    if let readiness = await runtime.load()?.readiness() { return readiness }
+    return switch outcome {
+    case nil: .starting
+    case .success: .shuttingDown
+    case .failure(let error): Readiness(.halted, "\(error)")
+    }
+  }
+
   /// The result with which the node stopped, or nil if it has not stopped.
   package final var outcome: Result<Void, any Error>? { termination.currentResult }
 
@@ -234,8 +252,9 @@ public class ClusterNode: Service, @unchecked Sendable {
         + "add the node to a service group")
   }
 
-  /// Adds the failure of the node to an error that the failure may have caused.
+  /// Adds the outage or the failure of the node to an error that it may have caused.
   final func addingCause(to error: ReplicatedLogError) async -> ReplicatedLogError {
+    if error.code == .notLeader { return runtime.load()?.explain(error) ?? error }
     // Pending requests fail just before the node records its outcome. A status request runs after
     // that on the event loop, and fails only if the node has stopped.
     if error.code == .unknownOutcome, let runtime = runtime.load() {

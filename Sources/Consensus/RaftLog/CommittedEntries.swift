@@ -22,7 +22,8 @@ public struct CommittedEntries<Value: Sendable>: AsyncSequence, Sendable {
     ///
     /// - Throws: `compacted` if the entry is no longer retained, `codec` if it cannot be decoded,
     ///   or `storage` if it is corrupt and the node has no peers. A finite read also throws
-    ///   `notLeader` if it cannot confirm the end of the log or obtain the entry in time.
+    ///   `notLeader` if it cannot confirm the end of the log or obtain the entry in time, and a
+    ///   following read if the node was removed from the cluster.
     public mutating func next(isolation actor: isolated (any Actor)? = #isolation)
       async throws(ReplicatedLogError) -> LogEntry<Value>?
     {

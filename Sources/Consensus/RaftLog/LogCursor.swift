@@ -52,8 +52,8 @@ struct LogCursor: Sendable {
       if Task.isShuttingDownGracefully { return false }
       let error = error as? ReplicatedLogError ?? .cancelledBeforeStart
       if error.code == .stopped, case .success? = node.outcome { return false }
-      // A following read has no timeout.
-      guard error.code == .notLeader else { throw error }
+      // A following read has no timeout, but a removed node receives no more entries.
+      guard error.code == .notLeader, !error.isFromRemovedNode else { throw error }
       try? await node.preparedRuntime.waitForRetry()
     }
     return true

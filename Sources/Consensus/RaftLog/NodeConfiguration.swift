@@ -49,8 +49,14 @@ public struct NodeConfiguration: Sendable {
   /// How long a request waits for the node to run and for a leader. The default is 10 seconds.
   ///
   /// The wait covers startup, elections and leadership transfers. It does not limit the time that
-  /// a leader takes to commit a request that it has accepted; cancel the task for that.
+  /// a leader takes to commit a request that it has accepted; cancel the task for that. Such a
+  /// request fails by itself if the node stops making progress; see `ClusterNode.readiness()`.
   public var requestTimeout = Duration.seconds(10)
+  /// How long one file operation or one call of the state machine may take before the node is no
+  /// longer ready and fails the requests that wait for it. The default is 5 seconds.
+  ///
+  /// Raise it if the state machine can take longer to apply a batch or to run a read.
+  public var stallTimeout = Duration.seconds(5)
   /// The options for Raft, storage, snapshots and scrubbing.
   public var options = NodeOptions()
   /// The certificates for mutual TLS between the nodes, or `nil` for unencrypted connections.
@@ -106,6 +112,9 @@ public struct NodeConfiguration: Sendable {
     guard members[id] != nil || members.isEmpty && join.isEmpty else {
       throw invalid("the members do not include this node (ID \(id)); add its address")
     }
+    guard stallTimeout > .zero else {
+      throw invalid("stallTimeout is \(stallTimeout); use a positive duration")
+    }
     var result = ReplicatedLogOptions(
       id: id, path: directory, peers: [], logger: logger, metrics: metrics)
     do {
@@ -130,6 +139,7 @@ public struct NodeConfiguration: Sendable {
     }
     result.node = options
     result.leaderTimeout = clampedTimeout
+    result.stallTimeout = min(stallTimeout, .seconds(Int32.max))
     return result
   }
 }

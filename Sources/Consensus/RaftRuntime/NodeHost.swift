@@ -49,6 +49,8 @@ package protocol NodeHost: AnyObject, Sendable {
   /// - Returns: False if the host has shut down, in which case the work never runs.
   @discardableResult
   func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool
+  /// Returns a number that increases whenever a lane starts a work item, or nil while it is idle.
+  func progress(of lane: HostLane) -> UInt64?
   /// Blocks the calling lane, to throttle its disk I/O.
   func sleep(_ time: Duration)
   /// Stops accepting work and waits for the submitted work to finish.

@@ -45,6 +45,9 @@ package final class NodeRuntime: Sendable {
   /// Begins a graceful shutdown.
   package func stop() { host.execute { [loop] in loop.stop() } }
 
+  /// Makes the node report that it is shutting down, while a server drains its clients.
+  package func announceShutdown() { host.execute { [loop] in loop.announceShutdown() } }
+
   /// Releases the threads and files of a node that has stopped.
   package func shutdown() async {
     await host.shutdown()
@@ -141,6 +144,22 @@ package final class NodeRuntime: Sendable {
     if !isScheduled { body(nil) }
   }
 
+  /// Returns the node's readiness, or nil if the node has stopped.
+  package func readiness() async -> Readiness? {
+    let reply = Promise<Readiness?, Never>()
+    guard host.execute({ [loop] in reply.succeed(loop.updateReadiness()) }) else { return nil }
+    return await reply.result().get()
+  }
+
+  /// The node's current outage, if there is one.
+  package var outage: Outage? { loop.monitor.outage }
+
+  /// Replaces a `notLeader` error that names no leader with the cause of the current outage.
+  package func explain(_ error: ReplicatedLogError) -> ReplicatedLogError {
+    guard error.code == .notLeader, error.leader == nil, let outage else { return error }
+    return outage.error
+  }
+
   /// Returns the log's disk usage, or nil while the node is starting.
   package func storage() async throws(ReplicatedLogError) -> StorageStatus? {
     try await inspect { $0.storage }
@@ -210,7 +229,7 @@ package final class NodeRuntime: Sendable {
       do throws(ReplicatedLogError) {
         return try await Promise.awaiting(attempt)
       } catch {
-        guard error.code == .notLeader,
+        guard error.code == .notLeader, !explain(error).isFromRemovedNode,
           isForwarded || error.leader == nil || error.isDuringTransfer,
           host.now - start < leaderTimeout
         else { throw error }

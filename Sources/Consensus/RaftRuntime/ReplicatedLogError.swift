@@ -11,8 +11,9 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     /// The name of the code.
     public let description: String
 
-    /// No leader accepted the request within `NodeConfiguration.requestTimeout`, or the request
-    /// must be made on the leader and this node is a follower. It had no effect and can be retried.
+    /// No leader accepted the request within `NodeConfiguration.requestTimeout`, this node
+    /// cannot serve it (see `unreadiness`), or it must be made on the leader and this node is a
+    /// follower. It had no effect and can be retried.
     public static let notLeader = Code(description: "notLeader")
     /// Too many requests are pending. The request had no effect; retry after some have completed.
     public static let overloaded = Code(description: "overloaded")
@@ -55,6 +56,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     var leader: NodeID?
     var index, firstIndex, lastIndex: LogIndex?
     var nodeError: NodeError?
+    var unreadiness: Readiness.Reason?
     var mayHaveTakenEffect = false
     var isDuringTransfer = false
     var isOutputEvicted = false
@@ -88,6 +90,10 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   public var index: LogIndex? { fields.index }
   /// The reason that the node failed, if it has stopped and `run()` throws a `NodeError`.
   public var nodeError: NodeError? { fields.nodeError }
+  /// The reason that the node is not ready, if the code is `notLeader` and that is the cause.
+  public var unreadiness: Readiness.Reason? { fields.unreadiness }
+  /// True if the node was removed from its cluster, so that a retry on it cannot succeed.
+  package var isFromRemovedNode: Bool { fields.unreadiness == .removed }
   /// Whether a write may have been committed despite the error, or may still be.
   public var mayHaveTakenEffect: Bool { fields.mayHaveTakenEffect }
   /// True if `leader` is the target of a leadership transfer that may still fail.
@@ -135,6 +141,17 @@ extension ReplicatedLogError {
     error.fields.nodeError = cause as? NodeError
     return error
   }
+
+  /// Creates the error for a request that had no effect because the node is not ready.
+  init(_ readiness: Readiness) {
+    self.init(.notLeader, readiness.message)
+    fields.unreadiness = readiness.reason
+  }
+
+  static let readerStalled = ReplicatedLogError(
+    Readiness(.diskStalled, "a read of the log is blocked; check this node's disk"))
+  static let stateMachineStalled = ReplicatedLogError(
+    Readiness(.stateMachineStalled, "the state machine, or a read of the log for it, is blocked"))
 
   static let starting = ReplicatedLogError(
     .notLeader,

@@ -19,6 +19,8 @@ package struct ReplicatedLogOptions: Sendable {
   package var node = NodeOptions()
   /// How long a request waits for a leader before it fails with `notLeader`. Zero disables waiting.
   package var leaderTimeout = Duration.seconds(10)
+  /// How long a file operation or a call of the state machine may take while the node is ready.
+  package var stallTimeout = Duration.seconds(5)
   package var logger: Logger
   package var metrics: any MetricsFactory
 

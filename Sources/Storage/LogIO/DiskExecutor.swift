@@ -15,11 +15,15 @@ package struct DiskExecutor: ~Copyable {
   /// If a step fails, the executor closes that step's file. Another executor may then delete the
   /// file, and an open handle would keep its space allocated.
   ///
+  /// - Parameters:
+  ///   - steps: The steps to execute.
+  ///   - didStep: Called after each step that succeeds.
   /// - Returns: The failure, or `nil` if every step succeeded.
-  package mutating func execute(_ steps: [DiskStep]) -> StepFailure? {
+  package mutating func execute(_ steps: [DiskStep], didStep: () -> Void = {}) -> StepFailure? {
     for step in steps {
       do {
         try run(step)
+        didStep()
       } catch {
         if let name = step.fileName { close(name) }
         return StepFailure(step: step, error: error)

@@ -64,6 +64,10 @@ public struct StorageError: Error, Hashable, Sendable {
   public var errorNumber: Int { Int(errno.rawValue) }
   /// Whether the file system or the user's disk quota is full (`ENOSPC` or `EDQUOT`).
   public var isOutOfSpace: Bool { errno == .noSpace || errno == .diskQuotaExceeded }
+  /// Whether the process or the system has no free file descriptor (`EMFILE` or `ENFILE`).
+  public var isOutOfDescriptors: Bool {
+    errno == .tooManyOpenFiles || errno == .tooManyOpenFilesInSystem
+  }
   /// Whether a file or directory sync failed.
   ///
   /// Do not retry the sync: a second attempt can succeed even though the data was lost.

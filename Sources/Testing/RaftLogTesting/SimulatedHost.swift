@@ -14,6 +14,8 @@ package final class SimulatedHost: NodeHost {
     var isUp = true
     /// The time at which each lane finishes its queued work, in nanoseconds.
     var laneBusyUntil: [HostLane: UInt64] = [:]
+    /// The time at which the latest stall of each lane ends, in nanoseconds.
+    var laneStalledUntil: [HostLane: UInt64] = [:]
     var links: [NodeID: Link] = [:]
     var delegate: (any PeerDelegate)?
     /// The incarnation that the node sent in its latest handshake.
@@ -64,7 +66,10 @@ package final class SimulatedHost: NodeHost {
 
   /// Stalls a lane until `time`, in nanoseconds. Work that is already queued is not delayed.
   package func stall(_ lane: HostLane, until time: UInt64) {
-    state.withLock { $0.laneBusyUntil[lane] = max($0.laneBusyUntil[lane] ?? 0, time) }
+    state.withLock { state in
+      state.laneBusyUntil[lane] = max(state.laneBusyUntil[lane] ?? 0, time)
+      state.laneStalledUntil[lane] = max(state.laneStalledUntil[lane] ?? 0, time)
+    }
   }
 
   /// Stalls the link to a peer until `time`, in nanoseconds. Packets that are already in flight are
@@ -121,6 +126,16 @@ package final class SimulatedHost: NodeHost {
     }
     world.schedule(self, at: end, as: .handOff, work)
     return true
+  }
+
+  /// Work runs in an instant, so a lane is busy only while work waits for the end of a stall.
+  package func progress(of lane: HostLane) -> UInt64? {
+    let now = world.now
+    return state.withLock { state in
+      guard let end = state.laneStalledUntil[lane], now < end, end < state.laneBusyUntil[lane] ?? 0
+      else { return nil }
+      return end
+    }
   }
 
   /// Does nothing, because simulated lanes do not compete for the disk.

@@ -25,8 +25,8 @@ def test_node_without_quorum_is_healthy_but_not_ready(cluster):
     for node in cluster:
         if node is not survivor:
             node.kill()
-    cluster.wait_until(lambda: survivor.status().get("leader") == "none", "the leader times out")
+    cluster.wait_until(lambda: not survivor.is_ready(), "the grace period ends")
     status, reason = survivor.get("/readyz")
-    assert status == 503 and "no leader" in reason
+    assert status == 503 and reason.startswith("noQuorum: no leader")
     assert survivor.get("/healthz")[0] == 200
     cluster.stop()

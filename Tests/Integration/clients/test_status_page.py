@@ -49,6 +49,21 @@ def test_leader_page_shows_term_members_and_segments(cluster, pytestconfig):
     cluster.stop()
 
 
+def test_page_shows_unresponsive_follower_and_then_lost_quorum(cluster):
+    cluster.start().follower().kill()
+    cluster.wait_until(
+        lambda: text_of(render(cluster.leader()), "members").count("not responding") == 1,
+        "the page marks the killed follower",
+    )
+    cluster.follower().kill()
+    (survivor,) = cluster.running
+    cluster.wait_until(lambda: not survivor.is_ready(), "the grace period ends")
+    dom = render(survivor)
+    assert text_of(dom, "state").endswith(", not ready")
+    assert text_of(dom, "reason").startswith("noQuorum: ")
+    cluster.stop()
+
+
 def test_follower_page_names_the_leader(cluster):
     def check():
         state = text_of(render(cluster.follower()), "state")

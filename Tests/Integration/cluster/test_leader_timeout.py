@@ -12,7 +12,7 @@ def write_without_quorum(cluster, timeout):
     cluster.start("--leader-timeout", timeout)
     cluster[2].kill()
     cluster[3].kill()
-    cluster.wait_until(lambda: not cluster[1].is_ready(), "node 1 has no leader")
+    cluster.wait_until(lambda: cluster[1].status().get("leader") == "none", "node 1 has no leader")
     connection = socket.create_connection((HOST, cluster[1].client_port), TIMEOUT)
     connection.sendall(b"SET key value\r\n")
     return connection

@@ -5,7 +5,7 @@ import shutil
 
 from harness.cluster import Node
 from harness.faults import flip_bits, overwrite
-from harness.process import raftlog
+from harness.process import Exit, raftlog
 
 
 def logged(node, *parts):
@@ -83,10 +83,10 @@ def test_node_is_not_ready_while_committed_entry_is_unrepairable(cluster):
         lambda: f"file={segment.name},state=unrepairable" in node.status().get("damage0", ""),
         f"{node} finds no intact copy",
     )
-    table = raftlog("status", "--at", node.client_address, status=None).stdout
+    table = raftlog("status", "--at", node.client_address, status=Exit.CORRUPT).stdout
     assert any("(unrepairable, " in row and "recover-quorum" in row for row in table.splitlines())
     cluster.wait_until(
-        lambda: node.get("/readyz") == (503, "waiting for the repair of unreadable entries\n"),
+        lambda: node.get("/readyz")[1].startswith("awaitingRepair: "),
         f"{node} knows a leader but is not ready",
     )
     assert node.metric("raftlog_corrupt_files_total") == 1

@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import json
 import random
 import re
 import signal
@@ -235,7 +236,13 @@ class Cluster:
         return wait_until(check, description)
 
     def wait_until_ready(self):
-        self.wait_until(lambda: all(n.is_ready() for n in self.running), "all nodes are ready")
+        """Waits until all nodes are ready and know a leader. Readiness outlasts an election."""
+
+        def is_serving(node):
+            status, body = node.get("/status")
+            return status == 200 and (page := json.loads(body))["isReady"] and page["leader"]
+
+        self.wait_until(lambda: all(map(is_serving, self.running)), "all nodes are ready")
 
     def current_leader(self):
         """The running node that is leader in the highest term, or None."""

@@ -4,7 +4,7 @@
 //
 //   FAULT_CALL    A glob that selects from pread, pwrite, fdatasync, fsync, ftruncate, fallocate,
 //                 openat (only with O_CREAT), renameat and unlinkat.
-//   FAULT_KIND    EIO, ENOSPC or EINTR: the call fails with that error.
+//   FAULT_KIND    EIO, ENOSPC, EMFILE or EINTR: the call fails with that error.
 //                 SHORT: pread or pwrite transfers a third of the requested bytes.
 //                 TORN: pwrite writes a third of the bytes, then fails with EIO.
 //                 DELAY: the call waits, then succeeds. FAULT_DELAY must name a file that holds the
@@ -68,6 +68,7 @@ __attribute__((constructor)) static void configure(void) {
   const char *kind = required_env("FAULT_KIND");
   if (!strcmp(kind, "EIO")) fault_errno = EIO;
   else if (!strcmp(kind, "ENOSPC")) fault_errno = ENOSPC;
+  else if (!strcmp(kind, "EMFILE")) fault_errno = EMFILE;
   else if (!strcmp(kind, "EINTR")) fault_errno = EINTR;
   else if (!strcmp(kind, "SHORT")) fault_short = 1;
   else if (!strcmp(kind, "TORN")) fault_errno = EIO, fault_short = fault_torn = 1;

@@ -40,6 +40,9 @@ public struct Status: Hashable, Sendable {
     public var transfer: OutgoingTransfer?
     /// The smoothed round-trip time of heartbeats, or `nil` if none has been measured.
     public var roundTrip: Duration?
+    /// Whether the follower has replied within the last eight election timeouts. A new leader
+    /// assumes at first that all followers are responsive.
+    public var isResponsive: Bool
   }
 
   /// This node's ID.
@@ -114,7 +117,8 @@ extension RaftCore {
     var leaderCommit: LogIndex?
     switch role {
     case .leader(let leader):
-      peers = leader.peers.map(Status.Peer.init)
+      let cutoff = server.now - server.electionTimeout * 8
+      peers = leader.peers.map { Status.Peer($0, responsiveSince: cutoff) }
       leaderCommit = server.log.commit
     case .follower(let follower): leaderCommit = follower.leaderCommit
     default: halt = role.haltReason
@@ -131,7 +135,8 @@ extension RaftCore {
 }
 
 extension Status.Peer {
-  init(_ progress: Progress) {
+  init(_ progress: Progress, responsiveSince cutoff: Duration) {
+    isResponsive = progress.lastContact >= cutoff
     id = progress.id
     match = progress.match
     next = progress.next

@@ -389,6 +389,8 @@ extension Node {
   package var isLowOnSpace: Bool {
     diskFull != nil || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
   }
+  /// Whether the node has writes that failed for lack of space and is retrying them.
+  package var isOutOfSpace: Bool { diskFull != nil }
   /// Whether a snapshot of the local state machine is in progress.
   package var isTakingSnapshot: Bool { snapshots.isTaking }
   /// Whether this node is a member of the cluster and has finished joining.

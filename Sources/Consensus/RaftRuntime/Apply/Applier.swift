@@ -3,6 +3,7 @@ import LogRecovery
 package import LogStorage
 import Raft
 package import RaftNode
+import Synchronization
 
 /// Applies committed entries to a `ReplicaState` and completes the requests that wait for them.
 ///
@@ -23,6 +24,10 @@ package final class Applier: @unchecked Sendable {
   /// proposer, so they are applied without a lookup in `proposers`.
   private var lastAwaitedIndex: LogIndex = 0
   private var readers: [AnyReadWaiter] = []
+  private let startedIndex = Atomic<LogIndex>(0)
+
+  /// A number that increases with each entry that is passed to the state. Thread-safe.
+  var steps: UInt64 { startedIndex.load(ordering: .relaxed) }
 
   package init(_ state: any ReplicaState) { (self.state, kind) = (state, state.kind) }
 
@@ -69,6 +74,7 @@ package final class Applier: @unchecked Sendable {
     let lastAwaitedIndex = lastAwaitedIndex
     while let entry = try reader.next() {
       let index = entry.index
+      startedIndex.store(index, ordering: .relaxed)
       let proposer = index <= lastAwaitedIndex ? proposers.removeValue(forKey: index) : nil
       if index == 1, entry.kind == .noop { try kind.validate(firstEntry: entry.payload) }
       do {
@@ -164,7 +170,7 @@ package final class Applier: @unchecked Sendable {
   private func completeReaders(_ ready: [AnyReadWaiter], _ state: any ReplicaState) {
     for reader in ready {
       if let reader = reader as? SummaryWaiter {
-        reader.reply.succeed(state.summary(at: applied))
+        reader.succeed(state.summary(at: applied))
       } else {
         state.complete(reader)
       }

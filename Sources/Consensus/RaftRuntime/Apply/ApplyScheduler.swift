@@ -142,7 +142,7 @@ final class ApplyScheduler: @unchecked Sendable {
 
   /// Replaces the state machine's state with a snapshot.
   func restore(_ name: SnapshotName, uid: UID, group: UID) {
-    io.run(on: .stateMachine) { [applier] directory in
+    io.run(on: .stateMachine) { [applier, directory = io.patientDirectory] _ in
       Result {
         try applier.restore(try SnapshotFile(name.description, group: group, in: directory))
       }
@@ -158,6 +158,14 @@ final class ApplyScheduler: @unchecked Sendable {
   }
 
   /// Fails each waiter whose entry comes after `target`, if its wait began at or before `time`.
+  func expireWaitersForMissingEntries(since time: Duration) {
+    guard awaitedIndex > target else { return }
+    host.execute(on: .stateMachine) { [applier, target] in
+      applier.expireWaiters(after: target, since: time)
+    }
+  }
+
+  /// Fails the waiters that may never complete, if their wait began at or before `time`.
   ///
   /// A partitioned or removed node may never receive the entries after `target`. It already has the
   /// entries up to `target`, so the waiters for those entries expire only while an unreadable

@@ -1,3 +1,4 @@
+import DequeModule
 import LogFormat
 import LogStorage
 import RaftNode
@@ -26,6 +27,9 @@ final class CommitSubscriptions: @unchecked Sendable {
   private var awaitingCommit: [Request] = []
   /// Requests for entries that could not be read.
   private var awaitingRetry: [Request] = []
+  /// The requests with a deadline that were passed to the reader lane. Some may have completed.
+  private var reading = Deque<Reply<CommittedPage>>()
+  private var isReaderStalled = false
 
   init(host: any NodeHost, io: NodeIO) {
     self.host = host
@@ -42,6 +46,12 @@ final class CommitSubscriptions: @unchecked Sendable {
     guard index <= last,
       let source = member.node.entries(from: index, through: last, bytesMax: Self.pageBytesMax)
     else { return awaitingCommit.append(request) }
+    if request.deadline != nil {
+      guard !isReaderStalled else { return reply.fail(.readerStalled) }
+      // The lane works in order. A completed reply must not keep its page in memory.
+      while reading.first?.isPending == false { reading.removeFirst() }
+      reading.append(reply)
+    }
     // A successful read replies from the lane, without returning to the event loop.
     host.execute(on: .reader) { [self] in
       do throws(LogError) {
@@ -93,6 +103,16 @@ final class CommitSubscriptions: @unchecked Sendable {
     {
       request.reply.fail(.notReplicating)
     }
+  }
+
+  /// Fails the finite reads that wait for a stalled reader lane, and all reads that wait for new
+  /// entries on a removed node. Call this periodically.
+  func failRequests(in outage: Outage?, isReaderStalled: Bool) {
+    self.isReaderStalled = isReaderStalled
+    if isReaderStalled { for reply in reading { reply.fail(.readerStalled) } }
+    reading.removeAll { !$0.isPending }
+    guard let error = outage?.error, error.isFromRemovedNode else { return }
+    for request in exchange(&awaitingCommit, with: []) { request.reply.fail(error) }
   }
 
   func shutdown() {

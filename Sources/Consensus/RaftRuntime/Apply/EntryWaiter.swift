@@ -1,4 +1,5 @@
 package import LogFormat
+import Synchronization
 
 /// A request that waits until the state machine has applied an entry. It completes exactly once.
 ///
@@ -7,14 +8,22 @@ package import LogFormat
 /// which can take longer than applying a command.
 ///
 /// A waiter needs no lock, because one thread at a time owns it. Ownership passes from the caller
-/// to the state machine's lane, usually by way of the event loop.
+/// to the state machine's lane, usually by way of the event loop. The exception is completion: the
+/// event loop fails the waiters of a blocked lane, so only the first completion has an effect.
 package class EntryWaiter: @unchecked Sendable {
   /// The index of the awaited entry.
   package final var index: LogIndex = 0
   /// The time at which the wait began.
   final var waitingSince = Duration.zero
 
+  private let isClaimed = Atomic(false)
+
   fileprivate init() {}
+
+  final var isCompleted: Bool { isClaimed.load(ordering: .relaxed) }
+
+  /// Returns true for the first caller, who must complete the waiter.
+  fileprivate final func claim() -> Bool { !isClaimed.exchange(true, ordering: .relaxed) }
 
   package func fail(_ error: ReplicatedLogError) {
     preconditionFailure("subclasses must override fail(_:)")
@@ -42,35 +51,42 @@ package class AnyReadWaiter: EntryWaiter, @unchecked Sendable {
 
 /// Waits for the applied index and the retained range of any kind of state.
 final class SummaryWaiter: AnyReadWaiter, @unchecked Sendable {
-  let reply: Reply<AppliedState>
+  private let reply: Reply<AppliedState>
 
   init(_ reply: Reply<AppliedState>) { self.reply = reply }
 
-  override func fail(_ error: ReplicatedLogError) { reply.fail(error) }
+  func succeed(_ state: AppliedState) { if claim() { reply.succeed(state) } }
+  override func fail(_ error: ReplicatedLogError) { if claim() { reply.fail(error) } }
 }
 
 /// Waits for the state machine's output for a proposed entry.
 package final class ProposalWaiter<Output>: AnyProposalWaiter, @unchecked Sendable {
-  private let reply: @Sendable (Result<Output, ReplicatedLogError>) -> Void
+  /// Nil after completion, because `LaneWaiters` would otherwise keep the result in memory.
+  private var reply: (@Sendable (Result<Output, ReplicatedLogError>) -> Void)?
 
   package init(_ reply: consuming @escaping @Sendable (Result<Output, ReplicatedLogError>) -> Void)
   {
     self.reply = reply
   }
 
-  func succeed(_ output: Output) { reply(.success(output)) }
-  package override func fail(_ error: ReplicatedLogError) { reply(.failure(error)) }
+  func succeed(_ output: Output) { if claim() { reply.take()?(.success(output)) } }
+  package override func fail(_ error: ReplicatedLogError) {
+    if claim() { reply.take()?(.failure(error)) }
+  }
 }
 
 /// Waits for read access to the state machine.
 package final class ReadWaiter<Machine>: AnyReadWaiter, @unchecked Sendable {
-  private let reply: @Sendable (Result<Machine, ReplicatedLogError>) -> Void
+  /// Nil after completion, because `LaneWaiters` would otherwise keep the result in memory.
+  private var reply: (@Sendable (Result<Machine, ReplicatedLogError>) -> Void)?
 
   package init(_ reply: consuming @escaping @Sendable (Result<Machine, ReplicatedLogError>) -> Void)
   {
     self.reply = reply
   }
 
-  func succeed(_ machine: Machine) { reply(.success(machine)) }
-  package override func fail(_ error: ReplicatedLogError) { reply(.failure(error)) }
+  func succeed(_ machine: Machine) { if claim() { reply.take()?(.success(machine)) } }
+  package override func fail(_ error: ReplicatedLogError) {
+    if claim() { reply.take()?(.failure(error)) }
+  }
 }

@@ -17,14 +17,14 @@ final class StateMachineDispatcher: Sendable {
   private let proposals: ProposalPipeline
   private let host: any NodeHost
   private let applier: Applier
-  /// Proposers whose entries are committed, and that have not been passed to the applier yet.
-  private let proposers = Mailbox<AnyProposalWaiter>()
+  private let waiters: LaneWaiters
   /// Readers that need a read index.
   private let readers = Mailbox<AnyReadWaiter>()
 
   init(_ loop: NodeLoop, host: any NodeHost, applier: Applier) {
     self.loop = loop
     proposals = loop.proposals
+    waiters = loop.waiters
     self.host = host
     self.applier = applier
   }
@@ -45,12 +45,12 @@ final class StateMachineDispatcher: Sendable {
   private func register(_ proposer: AnyProposalWaiter, at index: LogIndex) {
     proposer.index = index
     loop.stage.member?.applyScheduler.expedite(through: index)
-    guard proposers.add(proposer) else { return }
+    guard waiters.newProposers.add(proposer) else { return }
     let isScheduled = host.execute(on: .stateMachine) { [self] in
-      unsafe applier.register(proposers.takeAll(), since: host.now)
+      unsafe applier.register(waiters.takeNewProposers(), since: host.now)
     }
     guard !isScheduled else { return }
-    for proposer in proposers.takeAll() { proposer.fail(.outputUnknown(at: proposer.index)) }
+    for proposer in waiters.takeNewProposers() { proposer.fail(.outputUnknown(at: proposer.index)) }
   }
 
   /// Completes `reader` once every entry that was committed before this call has been applied.
@@ -85,6 +85,7 @@ final class StateMachineDispatcher: Sendable {
   }
 
   private func complete(_ readers: [AnyReadWaiter], at index: LogIndex) {
+    guard waiters.admit(readers, areLocal: false) else { return }
     loop.stage.member?.applyScheduler.expedite(through: index)
     let isScheduled = host.execute(on: .stateMachine) { [self] in
       unsafe applier.read(readers, at: index, since: host.now)
@@ -94,8 +95,10 @@ final class StateMachineDispatcher: Sendable {
 
   /// Completes `reader` with the current state, even if the log has not been replayed yet.
   func readLocally(_ reader: AnyReadWaiter) {
+    let readers = [reader]
+    guard waiters.admit(readers, areLocal: true) else { return }
     let isScheduled = host.execute(on: .stateMachine) { [applier] in
-      unsafe applier.read([reader], at: 0, since: .zero)
+      unsafe applier.read(readers, at: 0, since: .zero)
     }
     if !isScheduled { reader.fail(.stopped) }
   }

@@ -10,13 +10,21 @@ import Synchronization
 final class DiskLane: @unchecked Sendable {
   private var executor: DiskExecutor
   private let isCancelled = Atomic(false)
+  private let stepCount = Atomic<UInt64>(0)
 
   init(_ directory: any StorageDirectory) { executor = DiskExecutor(directory: directory) }
 
-  func execute(_ job: DiskJob) -> StepFailure? { executor.execute(job.steps) }
+  /// The number of steps completed so far. Thread-safe.
+  var steps: UInt64 { stepCount.load(ordering: .relaxed) }
 
-  func scrub(_ scrub: FileScrub) -> Result<[FileScrub.Fault], StorageError> {
-    let result = scrub.run(in: executor.directory)
+  func execute(_ job: DiskJob) -> StepFailure? {
+    executor.execute(job.steps) { stepCount.wrappingAdd(1, ordering: .relaxed) }
+  }
+
+  func scrub(_ scrub: FileScrub, in directory: any StorageDirectory)
+    -> Result<[FileScrub.Fault], StorageError>
+  {
+    let result = scrub.run(in: directory)
     // A file that was replaced by an identical copy passes the scrub. Without a new handle, later
     // writes would go to the unlinked original.
     if case .metadata = scrub, case .success(let faults) = result, faults.isEmpty {

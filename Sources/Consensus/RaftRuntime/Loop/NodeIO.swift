@@ -4,6 +4,7 @@ import LogIO
 import LogStorage
 import Raft
 import RaftNode
+import Synchronization
 
 /// Runs a node's disk I/O on the host's lanes and posts the results to the event loop.
 ///
@@ -14,7 +15,10 @@ final class NodeIO: Sendable {
   private let reporter: NodeReporter
   private let directory: any StorageDirectory
   private let throttledDirectory: any StorageDirectory
+  /// The directory for operations whose failure would halt the node.
+  let patientDirectory: PatientDirectory
   private let throttle: IOThrottle
+  private let slowestWrite = Mutex<Duration?>(nil)
   /// Indexed by `NodeLane.rawValue`.
   private let diskLanes: [DiskLane]
   /// The batch offsets of the segment that was last read for the state machine.
@@ -29,8 +33,17 @@ final class NodeIO: Sendable {
     throttle = IOThrottle(now: { host.now }, sleep: { host.sleep($0) })
     let throttled = ThrottledDirectory(directory, throttle)
     throttledDirectory = throttled
-    diskLanes = NodeLane.allCases.map { DiskLane($0 == .capture ? throttled : directory) }
+    let patient = PatientDirectory(
+      directory, sleep: { host.sleep($0) }, report: { reporter.waitingForDescriptor($0) })
+    patientDirectory = patient
+    diskLanes = NodeLane.allCases.map { $0 == .capture ? DiskLane(throttled) : DiskLane(patient) }
   }
+
+  /// The number of disk steps that the writer lane has completed.
+  var writerSteps: UInt64 { diskLanes[NodeLane.writer.rawValue].steps }
+
+  /// Returns the duration of the slowest writer job since the previous call, if there was a job.
+  func takeSlowestWrite() -> Duration? { slowestWrite.withLock { $0.take() } }
 
   /// Runs `work` on a lane, and then `completion` on the event loop unless the host has shut down.
   func run<Value: Sendable>(
@@ -48,6 +61,7 @@ final class NodeIO: Sendable {
   /// Stops throttling and aborts any snapshot write, so that neither delays the shutdown.
   func shutdown() {
     setThrottling(false)
+    patientDirectory.stopWaiting()
     diskLanes[NodeLane.capture.rawValue].cancelSnapshotWrites()
   }
 
@@ -60,12 +74,17 @@ final class NodeIO: Sendable {
   // MARK: Effects
 
   func execute(_ job: DiskJob, on lane: NodeLane, context: some NodeContext) {
+    let submittedAt = host.now
     // Call the host directly, because `run` would allocate two more closures for every append.
     host.execute(on: HostLane(lane)) { [self] in
       let start = host.now
       if lane == .writer { throttle.recordLogWrite() }
       let failure = diskLanes[lane.rawValue].execute(job)
-      if lane == .writer { reporter.recordWrite(host.now - start) }
+      if lane == .writer {
+        let end = host.now
+        reporter.recordWrite(end - start)
+        slowestWrite.withLock { $0 = max($0 ?? .zero, end - submittedAt) }
+      }
       host.execute { [id = job.id] in context.step(.jobCompleted(id, failure)) }
     }
   }
@@ -88,8 +107,8 @@ final class NodeIO: Sendable {
   }
 
   func scrubFiles(_ scrub: FileScrub, context: some NodeContext) {
-    run(on: HostLane(scrub.lane)) { [self] _ in
-      diskLanes[scrub.lane.rawValue].scrub(scrub)
+    run(on: HostLane(scrub.lane)) { [self] directory in
+      diskLanes[scrub.lane.rawValue].scrub(scrub, in: directory)
     } then: {
       context.step(.filesScrubbed($0))
     }

@@ -19,6 +19,8 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   private(set) var stage = NodeStage.idle
   let proposals: ProposalPipeline
   let subscriptions: CommitSubscriptions
+  let monitor: ReadinessMonitor
+  let waiters = LaneWaiters()
 
   private let options: ReplicatedLogOptions
   private let host: any NodeHost
@@ -32,6 +34,8 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
 
   /// True once a graceful shutdown has been requested.
   private var isStopping = false
+  /// True once a graceful shutdown has been requested or announced.
+  private var isShutdownAnnounced = false
   /// The error to report when the log has closed.
   private var failure: NodeError?
   /// The reason with which requests are rejected once the node has stopped.
@@ -54,6 +58,8 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     peers = PeerManager(options, host: host)
     proposals = ProposalPipeline(options, host: host)
     subscriptions = CommitSubscriptions(host: host, io: io)
+    monitor = ReadinessMonitor(
+      options, host: host, io: io, applier: applier, proposals: proposals, peers: peers)
   }
 
   // MARK: Startup
@@ -102,6 +108,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     peers.becameMember(member)
     runPeriodicTasks()
     step(.deadline)
+    watchReadiness()
   }
 
   private func runPeriodicTasks() {
@@ -112,6 +119,32 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     member.applyScheduler.expireWaiters(waitingSince: now - options.node.raft.electionTimeoutMax)
     subscriptions.expireRequests(at: now)
     host.execute(at: now + .seconds(1)) { [self] in runPeriodicTasks() }
+  }
+
+  // MARK: Readiness
+
+  private func watchReadiness() {
+    guard updateReadiness() != nil, let member = stage.member else { return }
+    let outage = monitor.outage
+    if let outage { member.applyScheduler.expireWaitersForMissingEntries(since: outage.cutoff) }
+    waiters.update(isLaneBlocked: monitor.isStateMachineStalled)
+    subscriptions.failRequests(in: outage, isReaderStalled: monitor.isReaderStalled)
+    proposals.update(outage, areWritesStalled: monitor.areWritesStalled, context: self)
+    host.execute(at: host.now + ReadinessMonitor.interval) { [self] in watchReadiness() }
+  }
+
+  /// Returns the current readiness, or nil if the node has stopped.
+  func updateReadiness() -> Readiness? {
+    let observed = stage.member.map { monitor.update($0, context: self) } ?? .starting
+    guard !stage.isStopped else { return nil }
+    let readiness = isShutdownAnnounced ? .shuttingDown : observed
+    reporter.record(readiness)
+    return readiness
+  }
+
+  func announceShutdown() {
+    isShutdownAnnounced = true
+    reporter.record(.shuttingDown)
   }
 
   // MARK: Events
@@ -277,6 +310,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   func stop() {
     guard !isStopping else { return }
     isStopping = true
+    announceShutdown()
     guard let member = stage.member else { return finish(nil) }
     proposals.close()
     let timeout = member.node.operationTimeout
@@ -298,7 +332,10 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     guard let member = stage.member else { return }
     guard host.now < deadline, member.node.roleKind != .halted,
       proposals.hasPendingProposals || member.applyScheduler.hasWaiters(after: member.node.applied)
-    else { return step(.close) }
+    else {
+      io.patientDirectory.stopWaiting()
+      return step(.close)
+    }
     host.execute(at: host.now + .milliseconds(2)) { [self] in closeWhenDrained(until: deadline) }
   }
 
@@ -328,6 +365,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     guard !stage.isStopped else { return }
     let previous = exchange(&stage, with: .stopped(haltReason))
     previous.startup?.cancel()
+    announceShutdown()
     peers.shutdown()
     proposals.shutdown(haltReason)
     subscriptions.shutdown()
@@ -336,6 +374,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
       member.scrubs.shutdown()
       member.membership.shutdown()
     }
+    if monitor.isStateMachineStalled { waiters.update(isLaneBlocked: true) }
     host.execute(on: .stateMachine) { [applier] in applier.shutdown() }
     io.shutdown()
     onStop(error)

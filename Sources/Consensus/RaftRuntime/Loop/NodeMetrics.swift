@@ -10,6 +10,7 @@ struct NodeMetrics {
   private let electionTimeout: Gauge
   private let isLeader: Gauge
   private let hasLeader: Gauge
+  let isReady: Gauge
   private let indices: [(gauge: Gauge, value: (Status) -> LogIndex)]
   private let diskBytes: Gauge
   private let segments: Gauge
@@ -49,6 +50,8 @@ struct NodeMetrics {
     electionTimeout = gauge("election_timeout_seconds")
     isLeader = gauge("is_leader")
     hasLeader = gauge("has_leader")
+    isReady = gauge("ready")
+    isReady.record(0)
     indices = [
       (gauge("index", [("kind", "first")]), { $0.compacted + 1 }),
       (gauge("index", [("kind", "durable")]), { $0.durable }),

@@ -1,5 +1,6 @@
 import CoreMetrics
 import LogFormat
+import LogIO
 import LogRecovery
 import LogStorage
 import Logging
@@ -34,6 +35,9 @@ final class NodeReporter: @unchecked Sendable {
   private var reportedRoles: (term: Term, leader: NodeID?, roles: Set<RoleKind>) = (0, nil, [])
   /// The time at which to log the missing entries, or `nil` if the node is not waiting for any.
   private var missingEntriesTime: Duration?
+  private var hasBeenReady = false
+  /// The reason in the latest `node is not ready` message, until the node is ready again.
+  private var reportedUnreadiness: Readiness.Reason?
 
   init(_ options: ReplicatedLogOptions) {
     var logger = options.logger
@@ -56,6 +60,28 @@ final class NodeReporter: @unchecked Sendable {
   func recordApply(_ duration: Duration) { applyTimer.record(duration) }
 
   func scrubbed(bytes: Int) { metrics.scrubbedBytes.increment(by: bytes) }
+
+  // MARK: Readiness
+
+  /// Exports the readiness, and logs its changes apart from those of a normal start or shutdown.
+  func record(_ readiness: Readiness) {
+    metrics.isReady.record(readiness.isReady ? 1 : 0)
+    guard let reason = readiness.reason else {
+      hasBeenReady = true
+      if reportedUnreadiness.take() != nil { logger.notice("node is ready") }
+      return
+    }
+    guard hasBeenReady || ![.starting, .joining, .catchingUp].contains(reason),
+      reason != .shuttingDown, exchange(&reportedUnreadiness, with: reason) != reason
+    else { return }
+    logger.warning(
+      "node is not ready", metadata: ["reason": "\(reason)", "detail": "\(readiness.message)"])
+  }
+
+  /// Thread-safe.
+  func waitingForDescriptor(_ error: StorageError) {
+    logger.warning("waiting for a file descriptor", metadata: ["error": "\(error)"])
+  }
 
   // MARK: Startup
 

@@ -18,6 +18,8 @@ final class PeerManager: @unchecked Sendable {
   private var isListening = false
   private var addresses: AddressBook
   private var registry = PeerRegistry()
+  /// Whether a peer has reported this node's removal since a leader last contacted this node.
+  private(set) var isReportedRemoved = false
   /// The protocol violation, if any, that the node reported during the current call of `received`.
   private var violation: ProtocolViolation?
   /// The node loop, for use in callbacks from the transport. `shutdown` clears this property to
@@ -85,6 +87,7 @@ final class PeerManager: @unchecked Sendable {
   }
 
   func leaderChanged(to leader: NodeID?) {
+    if leader != nil { isReportedRemoved = false }
     addresses.setLeader(leader)
     updateConnections()
   }
@@ -120,6 +123,11 @@ extension PeerManager: PeerDelegate {
     reply.observedTerm = registry.observedTerm(from: hello.identity.incarnation)
     reply.acknowledgedIndex = registry.acknowledgedIndex(from: hello.identity.incarnation)
     reply.isRecipientRolledBack = registry.isRolledBack(hello)
+    if let member, !isMember(hello.identity),
+      member.node.configurationIndex <= member.node.commitIndex
+    {
+      reply.excludingConfiguration = member.node.configurationIndex
+    }
     return reply
   }
 
@@ -144,6 +152,10 @@ extension PeerManager: PeerDelegate {
           || member.node.hasUnrecordedLoss(of: hello.acknowledgedIndex, in: hello.observedTerm)
         {
           context?.step(.peerObservedRollback(address.id))
+        }
+        // A configuration that is older than this node's own says nothing about its membership.
+        if hello.excludingConfiguration >= max(member.node.configurationIndex, 1) {
+          isReportedRemoved = true
         }
         if hello.observedTerm > 0 { context?.step(.peerObservedTerm(hello.observedTerm)) }
       }

@@ -11,7 +11,7 @@ struct PendingRequests {
 
   private var lastID: UInt64 = 0
   private var batches: [RequestID: (batch: ProposalQueue.ProposalBatch, proposedAt: Duration)] = [:]
-  private var changes: [RequestID: OutcomeReply] = [:]
+  private var changes: [RequestID: (reply: OutcomeReply, proposedAt: Duration)] = [:]
   private var reads: [RequestID: IndexReply] = [:]
 
   var hasBatchesInFlight: Bool { !batches.isEmpty }
@@ -28,9 +28,9 @@ struct PendingRequests {
   }
 
   /// Registers a membership change or a leadership transfer.
-  mutating func register(change reply: @escaping OutcomeReply) -> RequestID {
+  mutating func register(change reply: @escaping OutcomeReply, at now: Duration) -> RequestID {
     let id = newID()
-    changes[id] = reply
+    changes[id] = (reply, now)
     return id
   }
 
@@ -47,17 +47,24 @@ struct PendingRequests {
   }
 
   mutating func removeChange(_ id: RequestID) -> OutcomeReply? {
-    return changes.removeValue(forKey: id)
+    changes.removeValue(forKey: id)?.reply
   }
 
   mutating func removeRead(_ id: RequestID) -> IndexReply? { reads.removeValue(forKey: id) }
+
+  /// Returns the batches and changes that were proposed at or before `time`, oldest first.
+  func writes(proposedBy time: Duration) -> [RequestID] {
+    let batches = Array(batches.filter { $0.value.proposedAt <= time }.keys)
+    let changes = Array(changes.filter { $0.value.proposedAt <= time }.keys)
+    return (batches + changes).sorted { $0.rawValue < $1.rawValue }
+  }
 
   /// Removes all requests and returns closures that fail them. Proposals and cluster changes
   /// complete with an unknown outcome, and reads fail with `stopped`.
   mutating func removeAll() -> [() -> Void] {
     defer { self = PendingRequests() }
     return Self.inOrder(batches).map { item in { item.batch.resolve(.unknown) } }
-      + Self.inOrder(changes).map { reply in { reply(.unknown) } }
+      + Self.inOrder(changes).map { change in { change.reply(.unknown) } }
       + Self.inOrder(reads).map { reply in { reply(.failure(.stopped)) } }
   }
 

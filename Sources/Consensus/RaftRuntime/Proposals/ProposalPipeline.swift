@@ -32,6 +32,8 @@ final class ProposalPipeline: @unchecked Sendable {
   /// and every step ends by calling it again.
   private var isProposing = false
   private var isShutDown = false
+  private var areWritesStalled = false
+  private var isRemoved = false
 
   init(_ options: ReplicatedLogOptions, host: any NodeHost) {
     self.host = host
@@ -90,6 +92,9 @@ final class ProposalPipeline: @unchecked Sendable {
     guard context.stage.isActiveMember, context.stage.member?.node.applied != 0 else {
       return resolve(batch, .rejected(context.stage.rejection), context: context)
     }
+    guard !areWritesStalled else {
+      return resolve(batch, .rejected(.notLeader(hint: nil)), context: context)
+    }
     batching.batchProposed(batch.count, at: host.now)
     let id = requests.register(batch, at: host.now)
     if batch.options.expectedLastIndex != nil { conditionalBatch = id }
@@ -99,7 +104,7 @@ final class ProposalPipeline: @unchecked Sendable {
   /// Registers the callback for a membership change or a leadership transfer. Returns the request
   /// ID that the caller must pass to the node.
   func registerChange(_ reply: @escaping PendingRequests.OutcomeReply) -> RequestID {
-    requests.register(change: reply)
+    requests.register(change: reply, at: host.now)
   }
 
   /// Reports the outcome of a proposal, a membership change or a leadership transfer.
@@ -117,7 +122,7 @@ final class ProposalPipeline: @unchecked Sendable {
   private func resolve(
     _ batch: ProposalQueue.ProposalBatch, _ outcome: RequestOutcome, context: some NodeContext
   ) {
-    if leaderWait.requeueIfRetryable(batch, after: outcome) {
+    if !isRemoved, leaderWait.requeueIfRetryable(batch, after: outcome) {
       return scheduleRetry(context: context)
     }
     if case .rejected = outcome {
@@ -125,6 +130,18 @@ final class ProposalPipeline: @unchecked Sendable {
     } else {
       batch.resolve(outcome)
     }
+  }
+
+  /// Ends the wait of the writes that an outage has delayed for too long. Call this periodically.
+  ///
+  /// Their entries stay in the log, so the outcome is unknown. While writes are stalled, new ones
+  /// are rejected instead of meeting the same fate.
+  func update(_ outage: Outage?, areWritesStalled: Bool, context: some NodeContext) {
+    self.areWritesStalled = areWritesStalled
+    isRemoved = outage?.readiness.reason == .removed
+    guard let outage else { return }
+    for id in requests.writes(proposedBy: outage.cutoff) { resolve(id, .unknown, context: context) }
+    proposeReadyBatches(context: context)
   }
 
   // MARK: Reads

@@ -146,6 +146,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     workers[lane]!.enqueue(work)
   }
 
+  package func progress(of lane: HostLane) -> UInt64? { workers[lane]!.progress }
+
   package func sleep(_ time: Duration) { BlockingThread.sleep(for: time) }
 
   package func shutdown() async {

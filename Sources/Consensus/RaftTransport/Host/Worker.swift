@@ -12,6 +12,13 @@ final class Worker: Sendable {
 
   private let queue = Mutex(Queue())
   private let parker = Parker()
+  private let currentItem = Atomic<UInt64>(0)
+
+  /// The number of the work item that is running, counted from 1, or nil while the thread is idle.
+  var progress: UInt64? {
+    let number = currentItem.load(ordering: .relaxed)
+    return number == 0 ? nil : number
+  }
 
   /// Starts the thread, or throws the error from `pthread_create`.
   init() throws(Errno) {
@@ -44,12 +51,18 @@ final class Worker: Sendable {
   }
 
   private func run() {
+    var count: UInt64 = 0
     while true {
       let (work, isStopped) = queue.withLock { queue in
         defer { queue.work.removeAll(keepingCapacity: true) }
         return (queue.work, queue.isStopped)
       }
-      for item in work { item() }
+      for item in work {
+        count += 1
+        currentItem.store(count, ordering: .relaxed)
+        item()
+      }
+      currentItem.store(0, ordering: .relaxed)
       if work.isEmpty {
         if isStopped { return }
         parker.park()

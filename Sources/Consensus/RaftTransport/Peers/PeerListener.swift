@@ -32,11 +32,9 @@ package final class PeerListener: @unchecked Sendable {
   private static let connectionsPerPeerMax = 2
 
   /// Creates a listener that keeps at most `connectionsMax` connections open.
-  ///
-  /// The default is far more than a typical cluster needs, but leaves half of the usual 1,024 file
-  /// descriptors for the log.
   package init(
-    logger: Logger, delegate: any PeerDelegate, tls: ServerTLS? = nil, connectionsMax: Int = 512
+    logger: Logger, delegate: any PeerDelegate, tls: ServerTLS? = nil,
+    connectionsMax: Int = DescriptorBudget.current.peers
   ) {
     self.logger = logger
     self.delegate = delegate

@@ -70,7 +70,7 @@ enum RaftCommand {
             "CLUSTERDOWN this node is not a cluster member yet; check that all nodes in --peers, "
               + "or at least one node in --join, are running")
         }
-        return describe(status, storage)
+        return describe(status, storage, await log.readiness())
       }
       return .ok
     } catch {
@@ -78,7 +78,8 @@ enum RaftCommand {
     }
   }
 
-  private func describe(_ status: Status, _ storage: StorageStatus) -> Reply {
+  private func describe(_ status: Status, _ storage: StorageStatus, _ readiness: Readiness) -> Reply
+  {
     switch self {
     case .members:
       .array(
@@ -86,7 +87,10 @@ enum RaftCommand {
           .array([.integer(Int64($0.id)), .bulk($0.address), .bulk("\($0.suffrage)")])
         })
     case .leader: status.leader.map { .integer(Int64($0)) } ?? .null
-    default: .text((status.infoFields + storage.infoFields).map { "\($0):\($1)\r\n" }.joined())
+    default:
+      .text(
+        (status.infoFields + readiness.statusFields + storage.infoFields).map { "\($0):\($1)\r\n" }
+          .joined())
     }
   }
 }
@@ -128,12 +132,21 @@ extension Status {
       if let peer = peers.first(where: { $0.id == member.id }) {
         fields += ["state=\(peer.state.rawValue)", "match=\(peer.match)"]
         fields.append("lag=\(last.index - min(peer.match, last.index))")
+        fields.append("responsive=\(peer.isResponsive ? "yes" : "no")")
         if let file = peer.transfer { fields.append("file=\(file.received)/\(file.bytes)") }
       }
       if let client = clientAddresses[member.id] { fields.append("client=\(client)") }
       lines.append(("member\(member.id)", fields.joined(separator: ",")))
     }
     return lines
+  }
+}
+
+extension Readiness {
+  /// The fields for `RAFT STATUS`.
+  fileprivate var statusFields: [(String, String)] {
+    guard let reason else { return [("ready", "yes")] }
+    return [("ready", "no"), ("reason", "\(reason)"), ("detail", message)]
   }
 }
 

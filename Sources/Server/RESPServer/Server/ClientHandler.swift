@@ -57,6 +57,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var drainTimer: Scheduled<Void>?
   /// The log index of this client's latest write, for `WAIT`.
   private var lastWriteIndex: LogIndex = 0
+  /// The time at which the current `XREAD BLOCK` was registered, or `nil` until then.
+  private var blockedSince: Duration?
   private let connectedAt: Duration
   private var lastReadAt: Duration
 
@@ -265,13 +267,23 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   ///
   /// An earlier start would let the timeout send a null reply before the streams had been checked.
   func startBlockTimeout(_ ticket: ConnectionStateMachine.Ticket) {
-    guard isWaiting(for: ticket), case .streamRead(_, let reader, let timeout, _) = blockedState,
-      timeout > 0
+    guard isWaiting(for: ticket), case .streamRead(_, let reader, let timeout, _) = blockedState
     else { return }
+    blockedSince = service.host.now
+    service.watchBlockedReaders()
+    guard timeout > 0 else { return }
     let timer = context?.eventLoop.scheduleTask(in: .milliseconds(timeout)) { [self] in
       finish(ticket, .nullArray)
     }
     blockedState = .streamRead(ticket, reader, timeoutMilliseconds: timeout, timer)
+  }
+
+  /// Ends a pending `XREAD BLOCK` with an error if it has waited too long for the end of an outage.
+  func releaseBlockedRead(in outage: Outage) {
+    guard case .streamRead(let ticket, _, _, _) = blockedState, let blockedSince,
+      blockedSince <= outage.cutoff
+    else { return }
+    finish(ticket, outage.error.reply)
   }
 
   private func startServerRequest(_ request: ServerRequest, _ ticket: ConnectionStateMachine.Ticket)
@@ -295,6 +307,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     case .replication(let task): task.cancel()
     case .streamRead(_, let reader, _, let timer):
       reader.cancel()
+      blockedSince = nil
       timer?.cancel()
     }
     blockedState = .none

@@ -161,7 +161,8 @@ final class ClientOperation: @unchecked Sendable {
     switch attemptResult {
     case .success(let output): client.finish(ticket, output)
     case .readerRegistered: client.startBlockTimeout(ticket)
-    case .failure(let error):
+    case .failure(let failure):
+      let error = service.log.preparedRuntime.explain(failure)
       guard !shouldRetry(after: error) else {
         return service.host.execute(at: service.host.now + Self.retryInterval) { [self] in retry() }
       }
@@ -171,13 +172,14 @@ final class ClientOperation: @unchecked Sendable {
   }
 
   /// Returns `true` for a `notLeader` or `storage` error, provided that the node is still running
-  /// and `leaderTimeout` has not elapsed.
+  /// as a member and `leaderTimeout` has not elapsed.
   ///
   /// Both errors mean that the attempt had no effect. A retry after a `storage` error can succeed
   /// if a node with free disk space becomes the leader.
   private func shouldRetry(after error: ReplicatedLogError) -> Bool {
     [.notLeader, .storage].contains(error.code) && service.log.outcome == nil
       && service.host.now < startedAt + service.options.leaderTimeout
+      && !error.isFromRemovedNode
   }
 
   private func retry() {

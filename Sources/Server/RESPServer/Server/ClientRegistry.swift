@@ -25,6 +25,8 @@ final class ClientRegistry: @unchecked Sendable {
   private var closedConnectionRequestCount: UInt64 = 0
   /// The number of clients blocked in `XREAD BLOCK`.
   var blockedCount: Int { handlers.values.count { $0.isBlockedOnStreams } }
+  /// Whether a timer is running that releases blocked clients during an outage.
+  var isWatchingBlockedClients = false
   var count: Int { handlers.count }
   /// The number of connections accepted since startup.
   var acceptedCount: UInt64 { lastID }

@@ -37,6 +37,20 @@ package final class ClientService: Sendable {
 
   var isOverClientLimit: Bool { clients.count > options.clientsMax }
 
+  /// Checks periodically, for as long as any client is blocked in `XREAD BLOCK`, whether the node
+  /// is in an outage. Those clients would miss new entries, so they are told to use another node.
+  /// Call this on the event loop.
+  func watchBlockedReaders() {
+    guard !exchange(&clients.isWatchingBlockedClients, with: true) else { return }
+    host.execute(at: host.now + .milliseconds(250)) { [self] in
+      clients.isWatchingBlockedClients = false
+      if let outage = log.preparedRuntime.outage {
+        for handler in clients.all { handler.releaseBlockedRead(in: outage) }
+      }
+      if log.outcome == nil, clients.blockedCount > 0 { watchBlockedReaders() }
+    }
+  }
+
   // MARK: Server requests
 
   func execute(_ request: ServerRequest, lastWriteIndex: LogIndex) async -> Reply {

@@ -102,6 +102,7 @@ package final class RESPServer: Service, @unchecked Sendable {
   /// Connections that are still open after `shutdownGracePeriod` are closed forcibly. This method
   /// returns without waiting for the connections to close.
   package func stop() {
+    service.log.preparedRuntime.announceShutdown()
     let isScheduled = host.execute { [self] in
       guard !isStopping else { return }
       isStopping = true
@@ -141,6 +142,10 @@ package final class RESPServer: Service, @unchecked Sendable {
   }
 
   private func configurePipeline(_ channel: any Channel) throws {
+    // A client beyond the limit keeps its descriptor until it has read the error. If too many do,
+    // close the connection without one.
+    guard service.clients.count - DescriptorBudget.rejectedClients < service.options.clientsMax
+    else { throw ChannelError.ioOnClosedChannel }
     try host.tls?.addServerHandler(channel, for: .client)
     try channel.pipeline.syncOperations.addHandler(service.makeHandler())
   }

@@ -14,6 +14,7 @@ struct StatusCommand: ParsableCommand {
     abstract: "Shows the status of each node in a cluster.",
     discussion: """
       Columns:
+        READY        "no" if the node cannot serve requests, as in /readyz
         FIRST, LAST  the first and last index in the node's log
         COMMIT       the highest index that the node knows to be committed
         APPLIED      the highest index applied to the state machine
@@ -21,13 +22,16 @@ struct StatusCommand: ParsableCommand {
                      cannot become leader until it has caught up
         LAG          the highest LAST of all listed nodes minus this node's LAST
 
-      Damaged files and the state of their repair are listed below the table.
+      The reasons why nodes are not ready, unresponsive members, and damaged files with the state \
+      of their repair are listed below the table.
 
       FIRST, LAST and APPLIED are omitted as needed to fit the terminal. Without a terminal, the \
       width is $COLUMNS or 80. Scripts should use the RAFT STATUS command.
 
-      If the leader is not in --at, it is contacted at the client address that it advertises. The \
-      exit status is 0 if a node reports that it is the leader, and 5 otherwise.
+      If the leader is not in --at, it is contacted at the client address that it advertises.
+
+      The exit status is 2 if a node has unrepairable entries, 5 if none of the nodes is a ready \
+      leader, 1 if another listed node is unreachable or not ready, and 0 otherwise.
       """)
 
   @OptionGroup var connection: ConnectionOptions
@@ -49,7 +53,7 @@ struct StatusCommand: ParsableCommand {
           try output.line(i == 0 ? clearScreen + line : line)
         }
         try output.flush()
-        guard watch else { return table.hasLeader ? .clean : .ioError }
+        guard watch else { return table.exitStatus }
         Pause.milliseconds(1000)
       }
     }

@@ -6,7 +6,14 @@ struct StatusTable {
 
   init(_ nodes: [NodeStatusReport]) { self.nodes = nodes }
 
-  var hasLeader: Bool { nodes.contains { $0["role"] == "leader" } }
+  var exitStatus: ExitStatus {
+    if nodes.contains(where: { Self.damage(of: $0).contains { $0.state == "unrepairable" } }) {
+      return .corrupt
+    }
+    let ready = nodes.filter { $0["ready"] == "yes" }
+    guard ready.contains(where: { $0["role"] == "leader" }) else { return .ioError }
+    return ready.count == nodes.count ? .clean : .recoverable
+  }
 
   private struct Column {
     let title: String
@@ -20,7 +27,8 @@ struct StatusTable {
   /// The columns to omit, in this order, while the table is too wide.
   private static let optionalTitles = ["FIRST", "LAST", "APPLIED"]
   private static let statusFields = [
-    ("NODE", "id"), ("ROLE", "role"), ("TERM", "term"), ("FIRST", "first"), ("COMMIT", "commit"),
+    ("NODE", "id"), ("ROLE", "role"), ("READY", "ready"), ("TERM", "term"), ("FIRST", "first"),
+    ("COMMIT", "commit"),
     ("APPLIED", "applied"), ("LAST", "last"), ("INTACT", "intact"),
   ]
 
@@ -42,26 +50,50 @@ struct StatusTable {
         lines.append(terminal.styled(line, node["role"] == "leader" ? .heading : .plain))
       }
     }
-    let damage = nodes.flatMap(Self.damagedFiles)
-    return damage.isEmpty ? lines : lines + [""] + damage
+    let notes =
+      nodes.flatMap(Self.problems).flatMap { TextFormat.wrapped($0, width: terminal.width) }
+      + nodes.flatMap(Self.damagedFiles)
+    return notes.isEmpty ? lines : lines + [""] + notes
   }
 
-  /// Describes each file in the fields `damage0`, `damage1` and so on.
-  private static func damagedFiles(of node: NodeStatusReport) -> [String] {
-    var lines: [String] = []
-    while let field = node["damage\(lines.count)"] {
+  /// Describes why a node is not ready, and the members that do not respond to it as their leader.
+  private static func problems(of node: NodeStatusReport) -> [String] {
+    let fields = (try? node.result.get()) ?? [:]
+    let silent = fields.filter {
+      $0.key.hasPrefix("member") && $0.value.split(separator: ",").contains("responsive=no")
+    }
+    .compactMap { UInt64($0.key.dropFirst("member".count)) }.sorted()
+    let unready = node["reason"].map {
+      ["node \(node["id"] ?? "-") is not ready (\($0)): \(node["detail"] ?? "")"]
+    }
+    return (unready ?? []) + silent.map { "node \($0) is not responding to the leader" }
+  }
+
+  private typealias Damage = (
+    file: Substring, state: Substring, entries: Substring, fault: Substring
+  )
+
+  /// Parses the fields `damage0`, `damage1` and so on.
+  private static func damage(of node: NodeStatusReport) -> [Damage] {
+    var files: [Damage] = []
+    while let field = node["damage\(files.count)"] {
       let values = field.split(separator: ",", maxSplits: 3).map {
         $0.drop { $0 != "=" }.dropFirst()
       }
       guard values.count == 4 else { break }
-      let (file, state, entries, fault) = (values[0], values[1], values[2], values[3])
+      files.append((values[0], values[1], values[2], values[3]))
+    }
+    return files
+  }
+
+  private static func damagedFiles(of node: NodeStatusReport) -> [String] {
+    damage(of: node).map { file, state, entries, fault in
       let range = entries == "none" ? "" : ", \(describe(entries: entries))"
       let advice =
         state == "unrepairable"
         ? "; if no member has an intact copy, see `raftlog recover-quorum`" : ""
-      lines.append("node \(node["id"] ?? "-"): \(file) (\(state)\(range)): \(fault)\(advice)")
+      return "node \(node["id"] ?? "-"): \(file) (\(state)\(range)): \(fault)\(advice)"
     }
-    return lines
   }
 
   /// Describes a range of the form `5-9` or `5-`.

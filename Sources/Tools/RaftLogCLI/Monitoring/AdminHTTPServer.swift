@@ -22,8 +22,9 @@ package struct AdminResponse: Sendable {
 
 /// A read-only HTTP server for metrics, health checks and the status page.
 ///
-/// A connection is closed after 60 seconds without traffic, including when the client has stopped
-/// reading responses.
+/// Idle or slow clients cannot keep a health check out. A client has 5 seconds to send its first
+/// request and 60 seconds for each later one, however many bytes it sends meanwhile. At the
+/// connection limit, a new connection replaces the one that has been idle the longest.
 package final class AdminHTTPServer: Sendable {
   package typealias Responder = @Sendable (_ path: String) async -> AdminResponse?
 
@@ -58,14 +59,13 @@ package final class AdminHTTPServer: Sendable {
           }
           .childChannelInitializer { channel in
             channel.eventLoop.makeCompletedFuture {
-              try limiter.admit(channel)
+              limiter.admit(channel)
               let pipeline = channel.pipeline.syncOperations
-              // Backpressure pauses reads from a client that does not read its responses. The idle
-              // timeout then closes the connection.
+              // Backpressure pauses reads from a client that does not read its responses. The
+              // request timeout then closes the connection.
               try pipeline.addHandler(BackPressureHandler())
-              try pipeline.addHandler(IdleStateHandler(allTimeout: .seconds(60)))
               try pipeline.configureHTTPServerPipeline()
-              try pipeline.addHandler(AdminRequestHandler(responder))
+              try pipeline.addHandler(AdminRequestHandler(responder, limiter))
             }
           }
       }
@@ -85,15 +85,19 @@ package final class AdminHTTPServer: Sendable {
 /// Limits HTTP connections so that they cannot exhaust the file descriptors that the log needs.
 /// Accessed only on the event loop.
 private final class ConnectionLimiter: @unchecked Sendable {
-  private struct LimitExceeded: Error {}
+  private let connectionsMax = DescriptorBudget.current.http
+  /// The open connections, starting with the one that has been idle the longest.
+  private var channels: [any Channel] = []
 
-  private static let connectionsMax = 64
-  private var count = 0
+  func admit(_ channel: any Channel) {
+    if channels.count >= connectionsMax { channels.removeFirst().close(promise: nil) }
+    channels.append(channel)
+    channel.closeFuture.whenComplete { [self] _ in channels.removeAll { $0 === channel } }
+  }
 
-  func admit(_ channel: any Channel) throws {
-    guard count < Self.connectionsMax else { throw LimitExceeded() }
-    count += 1
-    channel.closeFuture.whenComplete { [self] _ in count -= 1 }
+  func recordRequest(on channel: any Channel) {
+    guard let i = channels.firstIndex(where: { $0 === channel }) else { return }
+    channels.append(channels.remove(at: i))
   }
 }
 
@@ -103,20 +107,39 @@ private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Senda
   typealias OutboundOut = HTTPServerResponsePart
 
   private let responder: AdminHTTPServer.Responder
+  private let limiter: ConnectionLimiter
   private var head: HTTPRequestHead?
+  /// Closes the connection unless a complete request arrives first.
+  private var requestTimer: Scheduled<Void>?
 
-  init(_ responder: @escaping AdminHTTPServer.Responder) { self.responder = responder }
+  private static let firstRequestTimeout = TimeAmount.seconds(5)
+  private static let keepAliveTimeout = TimeAmount.seconds(60)
+
+  init(_ responder: @escaping AdminHTTPServer.Responder, _ limiter: ConnectionLimiter) {
+    self.responder = responder
+    self.limiter = limiter
+  }
+
+  func channelActive(context: ChannelHandlerContext) {
+    expectRequest(within: Self.firstRequestTimeout, on: context.channel)
+  }
+
+  func channelInactive(context: ChannelHandlerContext) { requestTimer?.cancel() }
+
+  private func expectRequest(within timeout: TimeAmount, on channel: any Channel) {
+    requestTimer?.cancel()
+    requestTimer = channel.eventLoop.scheduleTask(in: timeout) { channel.close(promise: nil) }
+  }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
     switch unwrapInboundIn(data) {
     case .head(let head): self.head = head
     case .body: break
-    case .end: if let head { respond(to: head, context) }
+    case .end:
+      limiter.recordRequest(on: context.channel)
+      expectRequest(within: Self.keepAliveTimeout, on: context.channel)
+      if let head { respond(to: head, context) }
     }
-  }
-
-  func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
-    if event is IdleStateHandler.IdleStateEvent { context.close(promise: nil) }
   }
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) { context.close(promise: nil) }

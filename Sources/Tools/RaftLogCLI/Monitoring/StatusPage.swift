@@ -26,6 +26,10 @@ enum StatusPage {
       text-transform: uppercase; letter-spacing: .06em; }
     #state { color: var(--muted); }
     #state.bad { color: var(--bad); font-weight: 600; }
+    #readiness { border-color: var(--bad); }
+    #readiness h2, .unresponsive td:last-child { color: var(--bad); }
+    .unresponsive .role { color: var(--bad); border-color: var(--bad); }
+    .stale section { opacity: .45; }
     section { background: var(--card); border: 1px solid var(--line); border-radius: .6rem;
       padding: 1rem; margin-bottom: 1rem; }
     .cards { display: grid; gap: 1rem; grid-template-columns: repeat(auto-fit, minmax(13rem, 1fr)); }
@@ -54,6 +58,7 @@ enum StatusPage {
     <body>
     <main>
     <header><h1 id="title">raftlog</h1><span id="state" role="status">Loading…</span></header>
+    <section id="readiness" role="alert" hidden><h2>Not ready</h2><div id="reason"></div></section>
     <section><h2>Members</h2><div class="scroll"><table>
     <thead><tr><th>Node</th><th>Role</th><th>Address</th><th>Match index</th><th>Lag (entries)</th></tr></thead>
     <tbody id="members"></tbody></table></div></section>
@@ -98,19 +103,19 @@ enum StatusPage {
       const lag = match == null ? null : Math.max(0, s.last - match);
       const fraction = match == null ? 0 : s.last < s.first ? 1 : Math.max(0, (match - s.first + 1) / (s.last - s.first + 1));
       const tr = document.createElement("tr");
-      if (lag > 1000) tr.className = "lagging";
+      tr.className = member.isUnresponsive ? "unresponsive" : lag > 1000 ? "lagging" : "";
       const cells = [
         member.id + (isSelf ? " (this node)" : ""),
         isLeader ? "leader" : ["learner", "joining"].includes(member.suffrage) ? member.suffrage : isSelf ? s.role : "follower",
         member.address, match == null ? "–" : number(match),
-        lag == null ? "shown on the leader" : number(lag) +
+        member.isUnresponsive ? "not responding" : lag == null ? "shown on the leader" : number(lag) +
           (member.fileBytes ? ", receiving " + member.state + ": " + Math.floor(100 * member.fileBytesReceived / member.fileBytes) + "%" : "")];
       for (const text of cells) { const td = document.createElement("td"); td.textContent = text; tr.append(td); }
       const role = document.createElement("span");
       role.className = "role" + (isLeader ? " leader" : "");
       role.textContent = cells[1];
       tr.children[1].replaceChildren(role);
-      if (lag != null) {
+      if (lag != null && !member.isUnresponsive) {
         const bar = document.createElement("div"), fill = document.createElement("i");
         bar.className = "bar";
         fill.style.width = 100 * fraction + "%";
@@ -132,9 +137,11 @@ enum StatusPage {
       const now = performance.now();
       $("title").textContent = "raftlog, node " + s.id;
       document.title = "node " + s.id + ": " + s.role;
-      $("state").className = s.leader && s.role !== "halted" ? "" : "bad";
-      $("state").textContent = s.role === "halted" ? "Halted; see the node's error output" :
-        s.leader ? (s.leader === s.id ? "Leader" : "Following node " + s.leader) + " in term " + s.term : "No leader in term " + s.term;
+      $("state").className = s.isReady ? "" : "bad";
+      $("state").textContent = (s.leader ? s.leader === s.id ? "Leader" : "Following node " + s.leader : "No leader")
+        + " in term " + s.term + (s.isReady ? ", ready" : ", not ready");
+      $("readiness").hidden = s.isReady;
+      $("reason").textContent = s.isReady ? "" : s.reason + ": " + s.detail;
       $("members").replaceChildren(...s.members.map(m => row(m, s)));
       $("damage").hidden = !s.damagedFiles.length;
       $("files").replaceChildren(...s.damagedFiles.map(fileRow));
@@ -165,7 +172,9 @@ enum StatusPage {
         const response = await fetch("status", { signal: AbortSignal.timeout(5000) });
         if (!response.ok) throw new Error(await response.text());
         render(await response.json());
+        document.body.className = "";
       } catch (error) {
+        document.body.className = "stale";
         $("state").className = "bad";
         $("state").textContent = error instanceof TypeError || error.name === "TimeoutError" ? "The node is unreachable" : error.message;
       }

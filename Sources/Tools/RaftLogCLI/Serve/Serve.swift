@@ -1,8 +1,10 @@
 import ArgumentParser
+import CLogPOSIX
 import Logging
 import RESPServer
 import RaftLogToolSupport
 import RaftNode
+import RaftTransport
 
 /// The `raftlog serve` command.
 struct Serve: ParsableCommand {
@@ -45,8 +47,9 @@ struct Serve: ParsableCommand {
       log = try ServeLog(sources)
       var settings = try ServeSettings(sources)
       try RecoverQuorum.checkForInterruptedRecovery(at: settings.path)
-      let clientsMax = DescriptorLimit.raise()
-      settings.server?.limitClients(to: clientsMax)
+      // The default `RLIMIT_NOFILE` is often far lower than the system allows.
+      _ = raftlog_raise_descriptor_limit()
+      settings.server?.limitClients(to: DescriptorBudget.current.clients)
       let session = try ServeSession(settings, input, log.makeLogger(), proposesInput: stdin)
       try session.run()
       return .clean

@@ -1,0 +1,234 @@
+import DequeModule
+import LogFormat
+import Raft
+import RaftNode
+import Synchronization
+
+/// Determines a node's `Readiness`, and whether it is in an `Outage`.
+///
+/// The monitor requests a read index once per second. A reply proves that the node exchanges
+/// messages with a leader that has a quorum, and tells it how far it must apply to be current. The
+/// monitor also watches the lanes and the commit index for work that does not advance.
+///
+/// Invariants:
+/// - Readiness never affects Raft's decisions.
+/// - Only `outage` may be used outside the event loop.
+final class ReadinessMonitor: @unchecked Sendable {
+  /// How often the owner must call `update`.
+  static let interval = Duration.milliseconds(250)
+  private static let probeInterval = Duration.seconds(1)
+  private static let graceMin = Duration.seconds(3)
+  private static let writeSamplesMax = 8
+
+  private let host: any NodeHost
+  private let io: NodeIO
+  private let applier: Applier
+  private let proposals: ProposalPipeline
+  private let peers: PeerManager
+  private let stallTimeout: Duration
+  private let publishedOutage = Mutex<Outage?>(nil)
+
+  /// The time for which the node has been observed. It omits pauses of the process, during which
+  /// no work could advance. All other times in this class are values of this clock.
+  private var clock = Duration.zero
+  private var lastUpdate: Duration?
+  private var isProbing = false
+  /// The recent read indices that have not been applied yet, oldest first.
+  private var readIndices = Deque<(index: LogIndex, time: Duration)>()
+  /// The time of the latest read index.
+  private var confirmedAt: Duration?
+  /// The time of the latest read index that has been applied.
+  private var currentAt: Duration?
+  private var isCurrent = false
+  private var nextMembershipQuery = Duration.zero
+  private var wasMember = false
+  private var writer = ProgressWatch()
+  private var reader = ProgressWatch()
+  private var stateMachine = ProgressWatch()
+  private var commit = ProgressWatch()
+  private var applied = ProgressWatch()
+  private var electionTimeout = Duration.zero
+  private var writeSamples = Deque<Duration>()
+
+  init(
+    _ options: ReplicatedLogOptions, host: any NodeHost, io: NodeIO, applier: Applier,
+    proposals: ProposalPipeline, peers: PeerManager
+  ) {
+    self.host = host
+    self.io = io
+    self.applier = applier
+    self.proposals = proposals
+    self.peers = peers
+    stallTimeout = options.stallTimeout
+  }
+
+  /// The outage as of the latest `update`, if there is one. Thread-safe.
+  var outage: Outage? { publishedOutage.withLock { $0 } }
+
+  // MARK: Limits
+
+  /// The usual duration of a slow write. The slowest sample is ignored as an outlier.
+  private var writeLatency: Duration { writeSamples.sorted().dropLast().last ?? .zero }
+
+  /// How long a lane may spend on one step.
+  private var stallLimit: Duration { max(stallTimeout, writeLatency * 3) }
+
+  /// How long the node stays ready without proof. It covers an election with one split vote: two
+  /// randomized timeouts, two rounds of votes with two syncs each, and the first commit.
+  private var grace: Duration { Self.graceMin + electionTimeout * 4 + writeLatency * 5 }
+
+  var isReaderStalled: Bool { reader.stalledFor > stallLimit }
+  var isStateMachineStalled: Bool { stateMachine.stalledFor > stallLimit }
+  /// Whether a new write would wait behind work that does not advance.
+  var areWritesStalled: Bool {
+    writer.stalledFor > stallLimit || isStateMachineStalled || isCommitStalled
+  }
+
+  /// The limit is higher than for a lane, because a commit can depend on a disk job with several
+  /// syncs, and on disks whose latency this node does not know.
+  private var isCommitStalled: Bool { commit.stalledFor > max(stallLimit * 2, grace) }
+  private var isUnconfirmed: Bool { clock - (confirmedAt ?? .zero) > grace }
+
+  // MARK: Observing
+
+  /// Observes the node and returns its readiness.
+  func update(_ member: MemberNode, context: some NodeContext) -> Readiness {
+    let now = host.now
+    clock += min(now - (lastUpdate ?? now), Self.probeInterval)
+    lastUpdate = now
+    probeIfDue(context: context)
+    let status = member.node.status
+    observe(member, status)
+    let readiness = evaluate(member, status)
+    let isStuck =
+      areWritesStalled || isUnconfirmed || (!isCurrent && applied.stalledFor > grace)
+    let outage: Outage? =
+      if readiness.reason == .removed {
+        Outage(readiness: readiness, cutoff: now)
+      } else if isStuck, !readiness.isReady {
+        // Each request gets a grace period of its own, because the outage may just have ended.
+        Outage(readiness: readiness, cutoff: now - grace)
+      } else {
+        nil
+      }
+    publishedOutage.withLock { $0 = outage }
+    return readiness
+  }
+
+  private func probeIfDue(context: some NodeContext) {
+    guard !isProbing, context.stage.isActiveMember,
+      !isCurrent || clock - (confirmedAt ?? .zero) >= Self.probeInterval
+    else { return }
+    isProbing = true
+    proposals.requestReadIndex(context: context) { [self] result in
+      isProbing = false
+      guard case .success(let index) = result else { return }
+      confirmedAt = clock
+      // Frequent health checks must not grow the queue.
+      if let last = readIndices.last, clock - last.time < Self.interval { return }
+      readIndices.append((index, clock))
+    }
+  }
+
+  private func observe(_ member: MemberNode, _ status: Status) {
+    electionTimeout = status.electionTimeout
+    // A stall says nothing about the usual latency.
+    if let sample = io.takeSlowestWrite(), sample <= stallTimeout {
+      writeSamples.append(sample)
+      if writeSamples.count > Self.writeSamplesMax { writeSamples.removeFirst() }
+    }
+    let (appliedIndex, grace) = (member.node.applied, grace)
+    while let first = readIndices.first, first.index <= appliedIndex || clock - first.time > grace {
+      if first.index <= appliedIndex { currentAt = first.time }
+      readIndices.removeFirst()
+    }
+    // The lower limit for becoming current keeps a node with a steady lag from flapping.
+    let lagMax = isCurrent ? grace : grace / 2
+    isCurrent = currentAt.map { clock - $0 <= lagMax } ?? false
+
+    writer.observe(host.progress(of: .writer).map { $0 &+ io.writerSteps }, at: clock)
+    reader.observe(host.progress(of: .reader), at: clock)
+    stateMachine.observe(host.progress(of: .stateMachine).map { $0 &+ applier.steps }, at: clock)
+    applied.observe(appliedIndex, at: clock)
+    // A node with a full disk keeps entries that it cannot write, and rejects writes by itself.
+    let awaitsCommit = isCurrent && status.commit < status.last.index && !member.node.isOutOfSpace
+    commit.observe(awaitsCommit ? status.commit : nil, at: clock)
+
+    wasMember = wasMember || member.node.isActiveMember
+    // A leader stops sending to a member as soon as it appends the member's removal, so the member
+    // has to ask. The peers answer in their replies to a handshake.
+    if status.leader == nil, !peers.isReportedRemoved, clock >= nextMembershipQuery {
+      nextMembershipQuery = clock + Self.probeInterval
+      if clock > .zero { host.announce() }
+    }
+  }
+
+  // MARK: Evaluating
+
+  private func evaluate(_ member: MemberNode, _ status: Status) -> Readiness {
+    let isActiveMember = member.node.isActiveMember
+    let isListed = member.node.incarnation(of: status.id) == member.node.incarnation
+    // A node that has a leader is receiving entries, which may add it again.
+    if status.leader == nil, peers.isReportedRemoved || (wasMember && !isActiveMember && !isListed)
+    {
+      return .removed
+    }
+    if let stall { return stall }
+    guard isActiveMember else {
+      return Readiness(
+        .joining,
+        isListed || status.leader != nil
+          ? "this node is receiving the log and is not a full member yet"
+          : "this node is not a member; add it to the cluster")
+    }
+    if status.leader == nil, isUnconfirmed {
+      return Readiness(
+        .noQuorum, "no leader is known; check that this node is a member and can reach a majority")
+    }
+    if member.storage.isBlockedOnRepair {
+      return Readiness(.awaitingRepair, "waiting for the repair of unreadable entries")
+    }
+    if let leader = status.leader, isUnconfirmed {
+      return Readiness(
+        .noQuorum,
+        "the leader, node \(leader), has not confirmed a read for "
+          + "\(seconds(clock - (confirmedAt ?? .zero))); check the network in both directions")
+    }
+    guard confirmedAt != nil else { return Readiness(.starting, "waiting for a leader") }
+    guard isCurrent else {
+      let target = max(status.leaderCommit ?? 0, readIndices.last?.index ?? 0, status.commit)
+      return Readiness(
+        .catchingUp,
+        "this node has applied \(member.node.applied) of \(target) committed entries"
+          + (member.node.isOutOfSpace ? "; its disk is full" : ""))
+    }
+    guard isCommitStalled else { return .ready }
+    let entry = "entry \(status.commit + 1)"
+    return status.durable <= status.commit
+      ? Readiness(.diskStalled, "\(entry) has not been synced for \(seconds(commit.stalledFor))")
+      : Readiness(
+        .noQuorum,
+        "no majority has synced \(entry) for \(seconds(commit.stalledFor)); check the disks of the "
+          + "other members")
+  }
+
+  /// Describes a lane that has exceeded `stallLimit`, if there is one.
+  private var stall: Readiness? {
+    if writer.stalledFor > stallLimit {
+      Readiness(
+        .diskStalled, "a write to the log has been blocked for \(seconds(writer.stalledFor))")
+    } else if isReaderStalled {
+      Readiness(
+        .diskStalled, "a read of the log has been blocked for \(seconds(reader.stalledFor))")
+    } else if isStateMachineStalled {
+      Readiness(
+        .stateMachineStalled,
+        "the state machine, or a read of the log for it, has been blocked for "
+          + seconds(stateMachine.stalledFor))
+    } else {
+      nil
+    }
+  }
+
+  private func seconds(_ duration: Duration) -> String { "\(duration.components.seconds) s" }
+}
