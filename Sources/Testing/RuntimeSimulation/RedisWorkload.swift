@@ -78,6 +78,13 @@ final class RedisWorkload: Workload, @unchecked Sendable {
     await request(["SET", "liveness", "1"], to: node, of: cluster) == .ok
   }
 
+  func waitForEntries(on node: NodeID, of cluster: Cluster) async {
+    let reply = await request(["XREAD", "BLOCK", "0", "STREAMS", "s", "$"], to: node, of: cluster)
+    if outcome(of: reply, cluster.oracle) != .rejected {
+      cluster.oracle.recordViolation("a blocked reader was released without CLUSTERDOWN")
+    }
+  }
+
   private func outcome(of reply: Reply?, _ oracle: RuntimeOracle) -> RuntimeOracle.Outcome {
     guard let reply else { return .unknown }
     switch reply {

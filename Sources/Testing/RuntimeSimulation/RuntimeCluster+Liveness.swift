@@ -7,7 +7,8 @@ import RaftSimulation
 extension RuntimeCluster {
   private static var livenessTimeout: Duration { .seconds(60) }
 
-  /// Ends the faults. All requests must then complete, and all members must reach the same state.
+  /// Ends the faults. All requests must then complete, and all members must become ready and
+  /// reach the same state.
   func converge() throws {
     oracle.note("liveness phase")
     heal()
@@ -59,6 +60,8 @@ extension RuntimeCluster {
         return "node \(member.id) does not serve reads"
       }
       states.insert(values)
+      let readiness = await nodes[member.id].readiness()
+      guard readiness.isReady else { return "node \(member.id) is not ready: \(readiness)" }
     }
     return states.count == 1 ? nil : "the members have different values"
   }

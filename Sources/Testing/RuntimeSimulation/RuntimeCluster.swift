@@ -46,7 +46,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   func run(_ actions: [RuntimeAction], until end: Duration) throws {
     defer { shutdown() }
     for client in 1...plan.clients {
-      startTask("client \(client)") { [self, generator = random.split()] in
+      startTask("client \(client)") { [self, generator = self.random.split()] in
         var random = generator
         while hasLoad {
           await workload.runClient(on: self, &random)
@@ -62,6 +62,12 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     try advance(to: end)
     hasLoad = false
     try converge()
+    // An outage takes longer than the rest of the run, so most runs omit it.
+    var random = self.random.split()
+    if oracle.result.violation == nil, random.oneIn(8) {
+      try checkOutage(&random)
+      try converge()
+    }
     if oracle.result.violation == nil { oracle.checkHistory() }
   }
 

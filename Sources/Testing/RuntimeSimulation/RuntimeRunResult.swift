@@ -17,6 +17,7 @@ package struct RuntimeRunResult: Sendable {
     case powerCut = "power failures"
     case interruptedJob = "disk jobs interrupted"
     case cleanShutdown = "clean shutdowns"
+    case outage = "long outages of one member"
     case fullDisk = "disks that ran out of space"
   }
 

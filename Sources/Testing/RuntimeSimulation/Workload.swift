@@ -20,10 +20,14 @@ protocol Workload: Sendable {
   /// Reads the entire state of a node, and reports the result to the oracle.
   func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?]
 
+  /// Blocks in a read that no write satisfies, if the node promises to end it during an outage.
+  func waitForEntries(on node: NodeID, of cluster: RuntimeCluster<Self>) async
+
   /// Closes the client connections of a node, if the clients have any.
   func disconnectClients(of node: NodeID)
 }
 
 extension Workload {
+  func waitForEntries(on node: NodeID, of cluster: RuntimeCluster<Self>) async {}
   func disconnectClients(of node: NodeID) {}
 }
