@@ -46,6 +46,7 @@ for group in $groups; do
       has strip || add binutils
       has haproxy || add haproxy
       has prometheus || add prometheus
+      has prometheus-redis-exporter || add prometheus-redis-exporter
       has systemd-analyze || add systemd
       has chromium || add chromium ;;
     containers)

@@ -87,13 +87,13 @@ import Testing
   }
 
   @Test func leastRecentlyUsedSessionsAreEvicted() {
-    var table = SessionTable<Int>()
+    var table = SessionTable<Reply>()
     let first = table.open()
-    for _ in 1..<SessionTable<Int>.countMax { _ = table.open() }
-    table.record(1, in: first, reply: 7)
+    for _ in 1..<SessionTable<Reply>.countMax { _ = table.open() }
+    table.record(1, in: first, reply: .integer(7))
     let last = table.open()
-    #expect(table.count < SessionTable<Int>.countMax)
-    guard case .duplicate(7) = table.status(of: 1, in: first) else {
+    #expect(table.count < SessionTable<Reply>.countMax)
+    guard case .duplicate(.integer(7)) = table.status(of: 1, in: first) else {
       Issue.record("a recently used session was evicted")
       return
     }

@@ -34,6 +34,7 @@ import Testing
     withTerm.observedTerm = 12
     withTerm.acknowledgedIndex = 34
     withTerm.excludingConfiguration = 56
+    withTerm.stateBytesMax = 78
     withTerm.isRecipientRolledBack = true
     for hello in [
       hello(), hello(isBootstrapped: false, boots: 1...16), withoutGroup, withTerm, withAddress,

@@ -49,6 +49,13 @@ public class ClusterNode: Service, @unchecked Sendable {
     tracer = configuration.tracer is NoOpTracer ? nil : configuration.tracer
   }
 
+  /// The lowest `NodeOptions.stateBytesMax` of this node and the voters that it has contacted.
+  ///
+  /// Use it to decide whether to propose a command. It must not influence how a command is applied.
+  package final var stateBytesMax: Int? {
+    runtime.load()?.stateBytesMax ?? configuration.options.stateBytesMax
+  }
+
   // MARK: Lifecycle
 
   /// Runs the node until `stop()` is called, its service group shuts down or the task is cancelled.

@@ -38,6 +38,9 @@ package final class NodeRuntime: Sendable {
     dispatcher = StateMachineDispatcher(loop, host: host, applier: applier)
   }
 
+  /// The lowest `NodeOptions.stateBytesMax` of this node and the voters.
+  package var stateBytesMax: Int? { loop.peers.stateLimits.lowest }
+
   // MARK: Lifecycle
 
   package func start() { host.execute { [loop] in loop.start() } }

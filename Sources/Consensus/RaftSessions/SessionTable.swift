@@ -14,7 +14,10 @@ package import LogFormat
 ///
 /// The contents depend only on the sequence of calls, so all replicas have the same table. The
 /// table has value semantics, and copying it is O(1).
-package struct SessionTable<Reply: Sendable>: Sendable {
+///
+/// The table is bounded in bytes. It drops large replies but keeps their sequence numbers, so the
+/// request is still not applied twice. The limits are constants, because replicas must agree.
+package struct SessionTable<Reply: SessionReply>: Sendable {
   private struct Session: Sendable {
     /// The sequence number of the last applied request, or 0 if there is none.
     var lastSequence: UInt64
@@ -29,6 +32,8 @@ package struct SessionTable<Reply: Sendable>: Sendable {
     case new
     /// The request was already applied and produced this reply.
     case duplicate(Reply)
+    /// The request was already applied, but its reply was dropped to bound the table's size.
+    case replyDropped
     /// The session has advanced to the given sequence number. The request may have been applied,
     /// but no reply is cached for it.
     case superseded(by: UInt64)
@@ -40,9 +45,19 @@ package struct SessionTable<Reply: Sendable>: Sendable {
   private var lastSessionID: UInt64 = 0
   /// A logical clock that orders sessions for eviction.
   private var clock: UInt64 = 0
+  /// The sessions whose replies are larger than `smallReplyBytesMax`.
+  private var largeReplies: TreeSet<UInt64> = []
+  /// The total size of the replies of `largeReplies`.
+  package private(set) var largeReplyBytes = 0
 
   /// The maximum number of sessions. Exceeding it evicts the least recently used sessions.
   package static var countMax: Int { 16_384 }
+  /// Replies up to this size are kept as long as their session.
+  package static var smallReplyBytesMax: Int { 256 }
+  /// Larger replies are not cached.
+  package static var replyBytesMax: Int { 1 << 20 }
+  /// The total size of the large replies, beyond which the oldest are dropped.
+  package static var largeReplyBytesMax: Int { 16 << 20 }
   private static var chunkBytes: Int { 64 << 10 }
 
   package init() {}
@@ -62,7 +77,34 @@ package struct SessionTable<Reply: Sendable>: Sendable {
   /// sorting.
   private mutating func evict(_ count: Int) {
     let timestamps = sessions.values.map(\.lastUsed).sorted()
-    sessions = sessions.filter { $0.value.lastUsed > timestamps[count - 1] }
+    for (id, session) in sessions where session.lastUsed <= timestamps[count - 1] {
+      store(nil, as: id)
+    }
+  }
+
+  /// Replaces or removes a session, and keeps the account of large replies.
+  private mutating func store(_ session: Session?, as id: UInt64) {
+    var session = session
+    if largeReplies.remove(id) != nil { largeReplyBytes -= sessions[id]!.reply!.estimatedSize }
+    let bytes = session?.reply?.estimatedSize ?? 0
+    if bytes > Self.replyBytesMax {
+      session?.reply = nil
+    } else if bytes > Self.smallReplyBytesMax {
+      largeReplies.insert(id)
+      largeReplyBytes += bytes
+    }
+    sessions[id] = session
+    if largeReplyBytes > Self.largeReplyBytesMax { dropOldestReplies() }
+  }
+
+  /// Drops large replies, oldest first, until a quarter of their budget is free. Dropping in bulk
+  /// amortizes the cost of sorting.
+  private mutating func dropOldestReplies() {
+    let oldestFirst = largeReplies.map { (sessions[$0]!.lastUsed, $0) }.sorted { $0 < $1 }
+    for (_, id) in oldestFirst where largeReplyBytes > Self.largeReplyBytesMax / 4 * 3 {
+      largeReplies.remove(id)
+      largeReplyBytes -= sessions[id]!.reply.take()!.estimatedSize
+    }
   }
 
   /// Checks whether a request has already been applied.
@@ -72,15 +114,17 @@ package struct SessionTable<Reply: Sendable>: Sendable {
   package func status(of sequence: UInt64, in session: UInt64) -> RequestStatus {
     guard let session = sessions[session] else { return .expired }
     if sequence > session.lastSequence { return .new }
-    if sequence == session.lastSequence, let reply = session.reply { return .duplicate(reply) }
-    return .superseded(by: session.lastSequence)
+    guard sequence == session.lastSequence, sequence > 0 else {
+      return .superseded(by: session.lastSequence)
+    }
+    return session.reply.map(RequestStatus.duplicate) ?? .replyDropped
   }
 
   /// Records the reply to a request that `status(of:in:)` reported as new.
   package mutating func record(_ sequence: UInt64, in session: UInt64, reply: Reply) {
     precondition(sessions[session] != nil, "cannot record a request for an unknown session")
     clock += 1
-    sessions[session] = Session(lastSequence: sequence, reply: reply, lastUsed: clock)
+    store(Session(lastSequence: sequence, reply: reply, lastUsed: clock), as: session)
   }
 }
 
@@ -121,7 +165,8 @@ extension SessionTable {
     return chunk
   }
 
-  /// Decodes one chunk and adds its sessions to the table.
+  /// Decodes one chunk and adds its sessions to the table. The limits on replies apply, because
+  /// earlier versions wrote snapshots without them.
   ///
   /// - Parameters:
   ///   - chunk: A chunk produced by `encode(replies:_:)`.
@@ -139,12 +184,11 @@ extension SessionTable {
       if try reader.u8() != 0 {
         session.reply = try decode(try reader.span(Int(try reader.u32())))
       }
-      guard id <= lastSessionID, session.lastUsed <= clock,
-        sessions.updateValue(session, forKey: id) == nil
-      else {
+      guard id <= lastSessionID, session.lastUsed <= clock, sessions[id] == nil else {
         throw FormatError(
           .inconsistent, "session \(id) is duplicated or exceeds the session table's counters")
       }
+      store(session, as: id)
     }
   }
 }

@@ -50,7 +50,7 @@ package struct RequestParser: Sendable {
   package init(limits: Limits = Limits()) { self.limits = limits }
 
   /// The approximate memory used by the partially parsed request, in bytes.
-  package var memoryBytes: Int { receivedBytes + 32 * arguments.count }
+  package var memoryBytes: Int { receivedBytes + 56 * arguments.count }
 
   /// Parses the next request.
   ///

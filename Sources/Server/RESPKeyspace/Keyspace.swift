@@ -12,25 +12,69 @@ package struct Keyspace: Sendable {
   /// The client sessions, which deduplicate retried requests.
   var sessions = SessionTable<Reply>()
 
+  /// An estimate of the memory that the keys and values occupy. It is the same on all replicas,
+  /// but no write depends on it.
+  package private(set) var usedBytes = 0
+  /// The budget for building one reply, in bytes. Clients must split larger reads. The value may
+  /// differ between nodes, because it affects only replies.
+  package let replyBytesMax: Int
+  /// Shared by all copies of the keyspace, and not replicated.
+  package let lookups = LookupCounts()
+
+  /// The memory of a key beyond its bytes: two array allocations and a share of the hash tree.
+  private static let keyOverheadBytes = 208
   /// The maximum size of a string value, in bytes.
   package static let stringBytesMax = 512 << 20
 
-  package init() {}
+  package init(replyBytesMax: Int = PendingReply.bytesMax) { self.replyBytesMax = replyBytesMax }
 
   package var count: Int { values.count }
 
   /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.
-  mutating func removeAll() { values = [:] }
+  mutating func removeAll() { (values, usedBytes) = ([:], 0) }
 
   subscript(key: [UInt8]) -> StoredValue? {
     get { values[key] }
-    set { values[key] = newValue }
+    set {
+      let old: StoredValue?
+      if let newValue {
+        usedBytes += Self.keyOverheadBytes + key.count + newValue.memoryBytes
+        old = values.updateValue(newValue, forKey: key)
+      } else {
+        old = values.removeValue(forKey: key)
+      }
+      if let old { usedBytes -= Self.keyOverheadBytes + key.count + old.memoryBytes }
+    }
   }
 
-  /// Accesses the value of `key` for in-place modification.
-  subscript(key: [UInt8], default value: @autoclosure () -> StoredValue) -> StoredValue {
-    get { values[key] ?? value() }
-    _modify { yield &values[key, default: value()] }
+  /// Modifies the value of `key` in place. A missing key starts with the value `initial`.
+  mutating func modify<T>(
+    _ key: [UInt8], default initial: StoredValue, _ body: (inout StoredValue) -> T
+  ) -> T {
+    func measure(_ value: inout StoredValue) -> (result: T, growth: Int) {
+      let oldBytes = value.memoryBytes
+      let result = body(&value)
+      return (result, value.memoryBytes - oldBytes)
+    }
+    let oldCount = count
+    let (result, growth) = measure(&values[key, default: initial])
+    if count > oldCount { usedBytes += Self.keyOverheadBytes + key.count + initial.memoryBytes }
+    usedBytes += growth
+    return result
+  }
+
+  /// Removes all keys and sessions.
+  package mutating func reset() {
+    removeAll()
+    sessions = SessionTable()
+  }
+
+  /// Returns a keyspace with only the given keys, which shares their values with this one.
+  func subset(_ keys: [[UInt8]]) -> Keyspace {
+    var subset = self
+    subset.reset()
+    for key in keys { subset[key] = self[key] }
+    return subset
   }
 
   /// All keys and their values, in unspecified order.
@@ -56,11 +100,21 @@ enum StoredValue: Hashable, Sendable {
     }
   }
 
+  var memoryBytes: Int {
+    switch self {
+    case .string(let text): text.count
+    case .stream(let stream): stream.memoryBytes
+    }
+  }
+
   /// Appends `suffix` in place. The value must be a string.
   mutating func append(_ suffix: [UInt8]) {
     guard case .string(var text) = self else { preconditionFailure("value is not a string") }
     // Make `text` uniquely referenced. Otherwise every append would copy the entire string.
     self = .string([])
+    // Grow by an eighth. The default, doubling, would leave much memory out of `usedBytes`.
+    let length = text.count + suffix.count
+    if text.capacity < length { text.reserveCapacity(length + length / 8) }
     text += suffix
     self = .string(text)
   }

@@ -15,6 +15,10 @@
 
 #include <limits.h>
 
+#if defined(__GLIBC__)
+#include <malloc.h>
+#endif
+
 #if defined(__linux__)
 #include <linux/futex.h>
 #include <sys/syscall.h>
@@ -171,6 +175,34 @@ uint64_t raftlog_peak_resident_bytes(void) {
   return (uint64_t)usage.ru_maxrss;
 #else
   return (uint64_t)usage.ru_maxrss * 1024;
+#endif
+}
+
+static uint64_t soft_limit(int resource) {
+  struct rlimit limit;
+  if (getrlimit(resource, &limit) != 0 || limit.rlim_cur == RLIM_INFINITY) return UINT64_MAX;
+  return limit.rlim_cur;
+}
+
+raftlog_resources raftlog_get_resources(void) {
+  struct rusage usage = {0};
+  getrusage(RUSAGE_SELF, &usage);
+  long pages = sysconf(_SC_PHYS_PAGES);
+  uint64_t page_bytes = (uint64_t)sysconf(_SC_PAGESIZE);
+  return (raftlog_resources){
+      .physical_bytes = pages > 0 ? (uint64_t)pages * page_bytes : UINT64_MAX,
+      .data_bytes_max = soft_limit(RLIMIT_DATA),
+      .address_space_bytes_max = soft_limit(RLIMIT_AS),
+      .page_bytes = page_bytes,
+      .user_seconds = (double)usage.ru_utime.tv_sec + (double)usage.ru_utime.tv_usec / 1e6,
+      .system_seconds = (double)usage.ru_stime.tv_sec + (double)usage.ru_stime.tv_usec / 1e6,
+      .process_id = getpid(),
+  };
+}
+
+void raftlog_use_one_malloc_arena(void) {
+#if defined(__GLIBC__)
+  mallopt(M_ARENA_MAX, 1);
 #endif
 }
 

@@ -7,6 +7,9 @@ import RaftLogTesting
 import RaftSimulation
 
 /// Redis clients that send pipelines of commands, or retry writes in a `RAFT SESSION`.
+///
+/// In half of the runs, the nodes have different memory limits, and the clients also add and delete
+/// ballast keys so that the keyspace crosses those limits.
 final class RedisWorkload: Workload, @unchecked Sendable {
   typealias Cluster = RuntimeCluster<RedisWorkload>
   typealias Node = ReplicatedStateMachine<KeyspaceMachine>
@@ -14,10 +17,28 @@ final class RedisWorkload: Workload, @unchecked Sendable {
   private var services: [NodeID: (host: SimulatedHost, service: ClientService)] = [:]
   private var connections: [NodeID: [RedisConnection]] = [:]
 
-  func makeNode(_ configuration: NodeConfiguration) -> Node { Node(configuration: configuration) }
+  private let hasLimits: Bool
+  private var random: SplitMix64
+
+  private static let limitBytesMin = 3000
+  /// Groups of ten keys. Each group occupies about 2 KiB.
+  private static let ballast = (0..<8).map { group in (0..<10).map { "b\(group)\($0)" } }
+
+  init(seed: UInt64) {
+    random = SplitMix64(seed: seed)
+    hasLimits = random.oneIn(2)
+  }
+
+  func makeNode(_ configuration: NodeConfiguration) -> Node {
+    var configuration = configuration
+    if hasLimits {
+      configuration.options.stateBytesMax = random.pick([nil, Self.limitBytesMin, 6000, 12000])
+    }
+    return Node(configuration: configuration)
+  }
 
   func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?] {
-    try await oracle.readAllKeys { keys in
+    let values = try await oracle.readAllKeys { keys in
       try await node.read { machine in
         keys.map { key in
           guard case .bulk(let text) = machine.keyspace.execute(.get(Array("\(key)".utf8))) else {
@@ -27,9 +48,12 @@ final class RedisWorkload: Workload, @unchecked Sendable {
         }
       }
     }
+    // The size of the keyspace reveals any difference in the ballast.
+    return values + [UInt64(try await node.read { $0.keyspace.usedBytes })]
   }
 
   func runClient(on cluster: Cluster, _ random: inout SplitMix64) async {
+    if hasLimits, random.oneIn(2) { return await changeBallast(on: cluster, &random) }
     if random.oneIn(3) { return await runSession(on: cluster, &random) }
     let oracle = cluster.oracle
     await withConnection(to: cluster.randomNode(&random), of: cluster) { connection in
@@ -75,7 +99,28 @@ final class RedisWorkload: Workload, @unchecked Sendable {
   }
 
   func write(on node: NodeID, of cluster: Cluster) async -> Bool {
-    await request(["SET", "liveness", "1"], to: node, of: cluster) == .ok
+    if hasLimits {
+      for keys in Self.ballast {
+        guard case .integer = await request(["DEL"] + keys, to: node, of: cluster) else {
+          return false
+        }
+      }
+    }
+    let reply = await request(["SET", "liveness", "1"], to: node, of: cluster)
+    guard reply == CommandError.outOfMemory.reply else { return reply == .ok }
+    // After a long run, the registers alone can exceed a limit.
+    let bytes = try? await cluster.nodes[node].read { $0.keyspace.usedBytes }
+    return bytes ?? 0 > Self.limitBytesMin
+  }
+
+  private func changeBallast(on cluster: Cluster, _ random: inout SplitMix64) async {
+    let (keys, isDeletion) = (random.pick(Self.ballast), random.oneIn(2))
+    let command = isDeletion ? ["DEL"] + keys : ["MSET"] + keys.flatMap { [$0, ""] }
+    let reply = await request(command, to: cluster.randomNode(&random), of: cluster)
+    if isDeletion, reply == CommandError.outOfMemory.reply {
+      cluster.oracle.recordViolation("a deletion was rejected by a memory limit")
+    }
+    _ = outcome(of: reply, cluster.oracle)
   }
 
   func waitForEntries(on node: NodeID, of cluster: Cluster) async {
@@ -89,6 +134,9 @@ final class RedisWorkload: Workload, @unchecked Sendable {
     guard let reply else { return .unknown }
     switch reply {
     case .ok: return .completed(.written)
+    case CommandError.outOfMemory.reply:
+      oracle.count(.outOfMemory)
+      return .rejected
     case .null: return .completed(.value(nil))
     case .integer(let value): return .completed(.value(UInt64(value)))
     case .bulk(let text): return .completed(.value(UInt64(String(decoding: text, as: UTF8.self))!))

@@ -4,6 +4,7 @@ package struct RuntimeRunResult: Sendable {
   package enum Event: String, Sendable, CaseIterable {
     case completed = "operations completed"
     case rejected = "operations rejected"
+    case outOfMemory = "writes rejected by a memory limit"
     case unknownOutcome = "operations with an unknown outcome"
     case retry = "deduplicated requests sent again"
     case trim = "trims of a plain log"

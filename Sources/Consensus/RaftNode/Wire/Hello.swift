@@ -26,13 +26,14 @@ package import LogFormat
 ///               2  c: length of the client address (version 4)
 ///               c  sender's client address, UTF-8
 ///               8  index of a committed configuration without the recipient, or 0 (version 4)
+///               8  size of the largest state that the sender has memory for, or 0 (version 4)
 package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68
   /// The maximum number of boots in a handshake.
   package static let bootsMax = 16
   /// The maximum encoded size in bytes.
-  package static let bytesMax = fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 16
+  package static let bytesMax = fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 24
   /// The maximum length of the address in bytes. A longer address is omitted from the handshake,
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
@@ -54,6 +55,8 @@ package struct Hello: Hashable, Sendable {
   /// The index of the sender's latest configuration if it is committed and does not include the
   /// recipient, or 0. This is how a member learns of its removal.
   package var excludingConfiguration: LogIndex = 0
+  /// The sender's `NodeOptions.stateBytesMax`.
+  package var stateBytesMax: Int?
   /// Whether the recipient's boot history omits a boot that the sender saw earlier. A reply with
   /// this flag rejects the connection.
   package var isRecipientRolledBack = false
@@ -100,6 +103,7 @@ package struct Hello: Hashable, Sendable {
       writer.u16(UInt16(clientAddress.utf8.count))
       for byte in clientAddress.utf8 { writer.u8(byte) }
       writer.u64(excludingConfiguration)
+      writer.u64(UInt64(stateBytesMax ?? 0))
     }
     let checksum = writer.crc32c(4..<writer.count)
     writer.replace(at: 0, with: checksum)
@@ -140,6 +144,8 @@ package struct Hello: Hashable, Sendable {
     if newest >= 2 { acknowledgedIndex = try reader.counter() }
     clientAddress = newest >= 4 ? try Self.readAddress(&reader) : ""
     if newest >= 4 { excludingConfiguration = try reader.counter() }
+    let stateBytes = newest >= 4 ? try reader.u64() : 0
+    stateBytesMax = stateBytes > 0 ? Int(clamping: stateBytes) : nil
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "handshake has trailing bytes", at: reader.offset)
     }

@@ -20,6 +20,7 @@ final class PeerManager: @unchecked Sendable {
   private var registry = PeerRegistry()
   /// Whether a peer has reported this node's removal since a leader last contacted this node.
   private(set) var isReportedRemoved = false
+  let stateLimits: StateLimits
   /// The protocol violation, if any, that the node reported during the current call of `received`.
   private var violation: ProtocolViolation?
   /// The node loop, for use in callbacks from the transport. `shutdown` clears this property to
@@ -32,6 +33,7 @@ final class PeerManager: @unchecked Sendable {
     listenAddress = options.listenAddress ?? options.localAddress
     clientAddress = options.clientAddress
     usesNetwork = options.usesNetwork
+    stateLimits = StateLimits(local: options.node.stateBytesMax)
     identity = PeerIdentity(id: options.id, incarnation: UID(high: 0, low: 0))
     addresses = AddressBook(of: options.id, hints: options.peers)
   }
@@ -72,6 +74,7 @@ final class PeerManager: @unchecked Sendable {
     let (index, commit) = (member.node.configurationIndex, member.node.commitIndex)
     guard !addresses.isUpToDate(index, commit: commit) else { return }
     addresses.update(member.node.status.configuration, commit: commit)
+    stateLimits.update(member.node.status.configuration.configuration)
     updateConnections()
   }
 
@@ -114,6 +117,7 @@ extension PeerManager: PeerDelegate {
   var hello: Hello {
     var hello = Hello(
       identity, address: localAddress?.address ?? "", clientAddress: clientAddress ?? "")
+    hello.stateBytesMax = stateLimits.local
     if let member { hello.boots = member.node.boots }
     return hello
   }
@@ -147,6 +151,7 @@ extension PeerManager: PeerDelegate {
     // boots that they are based on, only from an address in the log or the options.
     if addresses.isConfigured(address) {
       registry.confirmBoot(of: hello)
+      stateLimits.record(hello.stateBytesMax, of: address.id)
       if let member, member.node.incarnation(of: address.id) != nil {
         if hello.isRecipientRolledBack
           || member.node.hasUnrecordedLoss(of: hello.acknowledgedIndex, in: hello.observedTerm)

@@ -18,6 +18,8 @@ package struct CommandError: Error, Hashable, Sendable {
   static let overflow = CommandError("ERR increment or decrement would overflow")
   static let stringTooLong = CommandError(
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)")
+  package static let outOfMemory = CommandError(
+    "OOM command not allowed when used memory > 'maxmemory'.")
 
   package static func arity(_ name: String) -> CommandError {
     CommandError("ERR wrong number of arguments for '\(name)' command")

@@ -37,7 +37,7 @@ extension ReadCommand {
 
 extension Keyspace {
   package func execute(_ command: ReadCommand) -> Reply {
-    var budget = PendingReply.bytesMax
+    var budget = replyBytesMax
     return execute(command, &budget)
   }
 
@@ -48,7 +48,7 @@ extension Keyspace {
   ///   - budget: The remaining allowance for replies, in bytes. If earlier replies have used it up,
   ///     the read does not run and returns an error reply.
   func execute(_ command: ReadCommand, _ budget: inout Int) -> Reply {
-    guard budget > 0 else { return CommandError.transactionReplyTooLarge.reply }
+    guard budget > 0 else { return budgetExceededReply }
     do throws(CommandError) {
       switch command {
       case .streamRange(let range): return try execute(range, &budget)
@@ -67,22 +67,26 @@ extension Keyspace {
   /// be deducted from the budget afterwards.
   private func executeLookup(_ command: ReadCommand) throws(CommandError) -> Reply {
     switch command {
-    case .get(let key): try string(key).map(Reply.bulk) ?? .null
-    case .length(let key): .integer(Int64(try string(key)?.count ?? 0))
-    case .exists(let keys): .integer(Int64(keys.count { self[$0] != nil }))
+    case .get(let key): try lookups.record(string(key)).map(Reply.bulk) ?? .null
+    case .length(let key): .integer(Int64(try lookups.record(string(key))?.count ?? 0))
+    case .exists(let keys): .integer(Int64(keys.count { lookups.record(self[$0]) != nil }))
     case .getMany(let keys):
-      .array(keys.map { if case .string(let value)? = self[$0] { .bulk(value) } else { .null } })
-    case .type(let key): .simple(self[key]?.typeName ?? "none")
+      .array(
+        keys.map {
+          if case .string(let value)? = lookups.record(self[$0]) { .bulk(value) } else { .null }
+        })
+    case .type(let key): .simple(lookups.record(self[key])?.typeName ?? "none")
     case .keyCount: .integer(Int64(count))
-    case .streamLength(let key): .integer(Int64(try stream(key)?.count ?? 0))
+    case .streamLength(let key): .integer(Int64(try lookups.record(stream(key))?.count ?? 0))
     case .streamRange, .streamRead:
       preconditionFailure("stream scans must check the budget for each entry")
     }
   }
 }
 
-extension CommandError {
-  fileprivate static let transactionReplyTooLarge = CommandError(
-    "ERR transaction replies exceed \(PendingReply.bytesMax) bytes; read less data per transaction"
-  )
+extension Keyspace {
+  /// The reply to a read that comes after the reply budget has been used up.
+  var budgetExceededReply: Reply {
+    .error("ERR transaction replies exceed \(replyBytesMax) bytes; read less data per transaction")
+  }
 }

@@ -31,6 +31,15 @@ extension WriteCommand {
     case .session(.perform(let write, _, _)): write.canGrow
     }
   }
+
+  /// Whether a bulk reply to the command is a value that stays in the keyspace, as for a read.
+  var repliesWithStoredValue: Bool {
+    switch self {
+    case .set(_, _, let options): options.returnsOldValue && options.condition == .absent
+    case .session(.perform(let write, _, _)): write.repliesWithStoredValue
+    default: false
+    }
+  }
 }
 
 /// The `NX`, `XX` and `GET` options of `SET`.
@@ -173,7 +182,7 @@ extension Keyspace {
   ) throws(CommandError) -> Reply {
     let length = (try string(key)?.count ?? 0) + suffix.count
     guard length <= Self.stringBytesMax else { throw .stringTooLong }
-    self[key, default: .string([])].append(suffix)
+    modify(key, default: .string([])) { $0.append(suffix) }
     return .integer(Int64(length))
   }
 }

@@ -1,6 +1,8 @@
 import RESPCodec
 import RaftSessions
 
+extension Reply: SessionReply {}
+
 /// A `RAFT SESSION` command, which makes a write safe to retry (Raft dissertation 6.3).
 package indirect enum SessionRequest: Hashable, Sendable {
   /// `RAFT SESSION` opens a session and returns its ID.
@@ -37,23 +39,32 @@ extension Keyspace {
     switch request {
     case .open: return .integer(Int64(sessions.open()))
     case .perform(let write, let number, let session):
-      switch sessions.status(of: number, in: session) {
-      case .new:
-        let reply = apply(write, at: time)
-        sessions.record(number, in: session, reply: reply)
-        return reply
-      case .duplicate(let reply): return reply
-      case .superseded(let last):
-        return .error(
-          "ERR request superseded by request \(last); it may have been executed, but its reply "
-            + "is no longer available"
-        )
-      case .expired:
-        return .error(
-          "SESSIONEXPIRED session \(session) has expired or does not exist; the request may have "
-            + "been executed earlier"
-        )
-      }
+      if let reply = replyToRetry(of: number, in: session) { return reply }
+      let reply = apply(write, at: time)
+      sessions.record(number, in: session, reply: reply)
+      return reply
+    }
+  }
+
+  /// Returns the reply to a request that must not be executed, or `nil` if the request is new.
+  func replyToRetry(of number: UInt64, in session: UInt64) -> Reply? {
+    switch sessions.status(of: number, in: session) {
+    case .new: nil
+    case .duplicate(let reply): reply
+    case .replyDropped:
+      .error(
+        "REPLYDROPPED request \(number) was executed, but its reply was too large to keep; "
+          + "continue with the next request number")
+    case .superseded(let last):
+      .error(
+        "ERR request superseded by request \(last); it may have been executed, but its reply "
+          + "is no longer available"
+      )
+    case .expired:
+      .error(
+        "SESSIONEXPIRED session \(session) has expired or does not exist; the request may have "
+          + "been executed earlier"
+      )
     }
   }
 }

@@ -1,6 +1,7 @@
 internal import DequeModule
 import LogBuffers
 package import LogFormat
+import RESPCodec
 
 /// A `Transaction` decoded from a committed log entry and ready to apply.
 ///
@@ -47,8 +48,11 @@ package struct CommittedTransaction: Sendable {
   /// Whether any command can add data. See `WriteCommand.canGrow`.
   package var canGrow: Bool { commands.contains(where: \.canGrow) }
 
-  /// The keys of the streams that the transaction may append to. May contain duplicates.
-  package var appendedStreams: [[UInt8]] { commands.compactMap(\.appendedStream) }
+  /// The distinct keys of the streams that the transaction may append to.
+  package var appendedStreams: [[UInt8]] {
+    var seen: Set<[UInt8]> = []
+    return commands.compactMap(\.appendedStream).filter { seen.insert($0).inserted }
+  }
 }
 
 extension Command {
@@ -112,12 +116,19 @@ extension Keyspace {
     var remainingWrites = transaction.steps.count {
       if case .command(.write) = $0 { true } else { false }
     }
-    var budget = PendingReply.bytesMax
+    var budget = replyBytesMax
     func reply(to command: consuming Command, _ keyspace: inout Keyspace) -> PendingReply {
       switch consume command {
       case .write(let write):
         remainingWrites -= 1
-        return .ready(keyspace.apply(write, at: time))
+        let isRead = write.repliesWithStoredValue
+        let reply = keyspace.apply(write, at: time)
+        // A failed `SET NX GET` changed nothing, and its reply makes the next `APPEND` copy the
+        // value. It therefore shares the budget of the reads.
+        guard isRead, case .bulk = reply else { return .ready(reply) }
+        guard budget > 0 else { return .ready(keyspace.budgetExceededReply) }
+        budget -= reply.estimatedSize
+        return .ready(reply)
       // Defer a read only if no write follows it. A deferred read holds a copy of the keyspace,
       // which would force later writes to copy the values that they modify.
       case .read(let read):

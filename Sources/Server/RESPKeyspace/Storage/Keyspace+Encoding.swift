@@ -3,8 +3,8 @@ package import LogFormat
 import RESPCodec
 import RaftSessions
 
-// The snapshot encoding of a keyspace is a sequence of records of about 64 KiB each. Strings and
-// stream chunks are never split across records, so a record can be much larger.
+// The snapshot encoding of a keyspace is a sequence of records of about 64 KiB each. A string or a
+// stream chunk can make a record several megabytes long.
 //
 // The first byte of a record is its version. A version 1 record holds a sequence of values:
 //
@@ -19,11 +19,16 @@ import RaftSessions
 //
 // A version 2 record holds sessions in the format of `SessionTable`, with replies encoded as RESP2.
 //
+// A version 3 record holds a key and a string to append to its value. Only values longer than
+// 4 MiB are split in this way, so that writing and reading a snapshot does not copy them whole.
+//
 // The decoder treats counts as untrusted and allocates memory only for data that is present.
 extension Keyspace {
   private static let version: UInt8 = 1
   private static let sessionsVersion: UInt8 = 2
+  static let continuationVersion: UInt8 = 3
   private static let recordBytes = 64 << 10
+  private static let stringPartBytes = 4 << 20
 
   /// Encodes the keyspace and passes each record to `emit`. `restoreRecord` decodes the records.
   package func encode<E: Error>(_ emit: (Bytes) throws(E) -> Void) throws(E) {
@@ -36,7 +41,19 @@ extension Keyspace {
     }
     for (key, value) in keysAndValues {
       switch value {
-      case .string(let text): record.stringValue(text, under: key)
+      case .string(let text) where text.count <= Self.stringPartBytes:
+        record.stringValue(text, under: key)
+      case .string(let text):
+        record.stringValue(Array(text.prefix(Self.stringPartBytes)), under: key)
+        try flush(ifMoreThan: 0)
+        for start in stride(from: Self.stringPartBytes, to: text.count, by: Self.stringPartBytes) {
+          let part = Array(text[start...].prefix(Self.stringPartBytes))
+          var continuation = ByteWriter(capacity: 9 + key.count + part.count)
+          continuation.u8(Self.continuationVersion)
+          continuation.byteString(key)
+          continuation.byteString(part)
+          try emit(continuation.finish())
+        }
       case .stream(let stream):
         for chunk in stream.snapshotChunks {
           record.streamChunk(chunk, under: key)
@@ -85,6 +102,13 @@ extension Keyspace {
     var reader = ByteReader(record)
     let version = try reader.u8()
     if version == Self.sessionsVersion { return try restoreSessions(record.extracting(1...)) }
+    if version == Self.continuationVersion {
+      let (key, part) = (try reader.byteString(), try reader.byteString())
+      guard reader.remaining == 0, (try? string(key)) != nil else {
+        throw FormatError(.inconsistent, "continuation of a missing string", at: reader.offset)
+      }
+      return modify(key, default: .string([])) { $0.append(part) }
+    }
     guard version == Self.version else {
       throw FormatError(.unsupported, "unsupported keyspace version \(version)")
     }
@@ -97,8 +121,8 @@ extension Keyspace {
         isConsistent = self[key] == nil
         self[key] = .string(try reader.byteString())
       case 1:
-        isConsistent = self[key, default: .stream(EntryStream())].appendChunk(
-          try reader.streamChunk())
+        let chunk = try reader.streamChunk()
+        isConsistent = modify(key, default: .stream(EntryStream())) { $0.appendChunk(chunk) }
       default: throw FormatError(.unsupported, "unknown value kind \(kind)", at: reader.offset - 1)
       }
       guard isConsistent else {

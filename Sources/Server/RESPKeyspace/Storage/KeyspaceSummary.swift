@@ -14,6 +14,7 @@ package struct KeyspaceSummary {
 
   /// Adds the next record of the snapshot. A stream may continue over several records.
   package mutating func add(_ record: Bytes) throws(FormatError) {
+    guard record.first != Keyspace.continuationVersion else { return }
     var part = Keyspace()
     try part.restoreRecord(record.span)
     sessionCount += part.sessions.count

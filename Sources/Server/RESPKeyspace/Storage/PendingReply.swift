@@ -4,8 +4,8 @@ package import RESPCodec
 ///
 /// Deferring reads makes a transaction cheaper to apply. The node that serves the client defers the
 /// reads that follow the transaction's last write. Earlier reads run immediately and share a budget
-/// of `bytesMax`. The other nodes execute only the writes. A deferred read sees the keyspace as of
-/// the read's position in the log.
+/// of `Keyspace.replyBytesMax`. The other nodes execute only the writes. A deferred read sees the
+/// keyspace as of the read's position in the log.
 package enum PendingReply: Sendable {
   /// A reply that has already been computed.
   case ready(Reply)
@@ -16,16 +16,42 @@ package enum PendingReply: Sendable {
 }
 
 extension PendingReply {
-  /// The budget for building one reply, in bytes. Clients must split larger reads.
-  static let bytesMax = 64 << 20
+  /// The default and the highest value of `Keyspace.replyBytesMax`.
+  package static let bytesMax = 64 << 20
 
-  /// The approximate size in bytes of the replies that have already been computed.
-  package var estimatedSize: Int {
+  /// The same reply without references to values that it does not read.
+  ///
+  /// Use this for a reply that may wait for a slow client. A copy of the entire keyspace would keep
+  /// every value in memory that is modified or deleted in the meantime.
+  package var detached: PendingReply {
     switch self {
-    case .ready(let reply): reply.estimatedSize
-    case .deferred: 0
-    case .exec(let items): items.reduce(0) { $0 + $1.estimatedSize }
+    case .ready: self
+    case .exec(let items): .exec(items.map(\.detached))
+    case .deferred(let read, let keyspace):
+      switch read {
+      case .get, .getMany, .streamRange, .streamRead:
+        .deferred(read, keyspace.subset(Command.read(read).keys))
+      case .length, .exists, .type, .keyCount, .streamLength: .ready(keyspace.execute(read))
+      }
     }
+  }
+
+  /// Returns the memory that `detached` replies of one transaction keep alive, excluding streams.
+  package static func retainedBytes(of pending: [PendingReply]) -> Int {
+    // The deferred reads of a transaction see the same state, so they share the value of a key.
+    var keys: Set<[UInt8]> = []
+    func bytes(of reply: PendingReply) -> Int {
+      switch reply {
+      case .ready(let reply): return reply.estimatedSize
+      case .exec(let items): return items.reduce(0) { $0 + bytes(of: $1) }
+      case .deferred(let read, let keyspace):
+        return Command.read(read).keys.reduce(0) { total, key in
+          let value = keys.insert(key).inserted ? try? keyspace.string(key) : nil
+          return total + 128 + key.count + (value?.count ?? 0)
+        }
+      }
+    }
+    return pending.reduce(0) { $0 + bytes(of: $1) }
   }
 
   /// The reply, with all deferred reads evaluated.
@@ -33,17 +59,21 @@ extension PendingReply {
   /// The reply to a write is included even if it exceeds the budget, because it may hold the only
   /// copy of an overwritten value.
   package var reply: Reply {
-    var budget = Self.bytesMax
-    return reply(within: &budget)
+    var bytes = 0
+    return reply(counting: &bytes)
   }
 
-  private func reply(within budget: inout Int) -> Reply {
+  /// Evaluates the reply and adds its cost to `bytes`, the cost of the same request so far.
+  private func reply(counting bytes: inout Int) -> Reply {
     switch self {
     case .ready(let reply):
-      budget -= reply.estimatedSize
+      bytes += reply.estimatedSize
       return reply
-    case .deferred(let read, let keyspace): return keyspace.execute(read, &budget)
-    case .exec(let items): return .array(items.map { $0.reply(within: &budget) })
+    case .deferred(let read, let keyspace):
+      var budget = keyspace.replyBytesMax - bytes
+      defer { bytes = keyspace.replyBytesMax - budget }
+      return keyspace.execute(read, &budget)
+    case .exec(let items): return .array(items.map { $0.reply(counting: &bytes) })
     }
   }
 
@@ -64,9 +94,9 @@ extension PendingReply {
   ) {
     var bytes = 0
     for next in pending {
-      var budget = Self.bytesMax
-      emit(next.reply(within: &budget))
-      bytes += Self.bytesMax - budget
+      var cost = 0
+      emit(next.reply(counting: &cost))
+      bytes += cost
       if bytes >= bytesMax { return }
     }
   }
@@ -82,13 +112,32 @@ extension Keyspace {
   package func execute(
     _ requests: [Request], bytesMax: Int = .max, _ emit: (Reply) -> Void
   ) {
-    let replies = requests.lazy.map { request -> PendingReply in
-      switch request {
-      case .command(let arguments): deferRead(arguments)
-      case .exec(let commands): .exec(commands.map(deferRead))
-      }
-    }
+    PendingReply.evaluate(requests.lazy.map(deferReads), bytesMax, emit)
+  }
+
+  /// Like `execute`, for a keyspace that is over its memory limit. Each request must either be
+  /// read-only or be able to add data, and the latter are rejected.
+  package func executeWithoutGrowth(_ requests: [Request], bytesMax: Int, _ emit: (Reply) -> Void) {
+    let replies = requests.lazy.map { $0.canGrow ? .ready(rejection(of: $0)) : deferReads($0) }
     PendingReply.evaluate(replies, bytesMax, emit)
+  }
+
+  private func rejection(of request: Request) -> Reply {
+    let error = CommandError.outOfMemory
+    guard case .command(let arguments) = request else {
+      return .error("EXECABORT Transaction discarded because of: \(error.message)")
+    }
+    // `OOM` means "not executed", so the retry of an executed request must get its own reply.
+    guard case .write(.session(.perform(_, let number, let session)))? = try? Command(arguments)
+    else { return error.reply }
+    return replyToRetry(of: number, in: session) ?? error.reply
+  }
+
+  private func deferReads(_ request: Request) -> PendingReply {
+    switch request {
+    case .command(let arguments): deferRead(arguments)
+    case .exec(let commands): .exec(commands.map(deferRead))
+    }
   }
 
   private func deferRead(_ arguments: [[UInt8]]) -> PendingReply {

@@ -20,6 +20,16 @@ extension Request {
     }
   }
 
+  /// Whether any command of the request, which must be valid, is a write.
+  package var isWrite: Bool {
+    // `RAFT SESSION` is the only command that is not a `KeyCommand`.
+    func isWrite(_ arguments: [[UInt8]]) -> Bool { KeyCommand.named(arguments[0])?.isWrite ?? true }
+    return switch self {
+    case .command(let arguments): isWrite(arguments)
+    case .exec(let commands): commands.contains(where: isWrite)
+    }
+  }
+
   /// The number of bytes that the request occupies in a log entry.
   fileprivate var encodedSize: Int {
     func size(of command: [[UInt8]]) -> Int { command.reduce(4) { $0 + 4 + $1.count } }

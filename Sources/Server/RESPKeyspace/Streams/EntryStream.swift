@@ -12,6 +12,9 @@ package struct EntryStream: Hashable, Sendable {
       self.id = id
       self.fields = fields
     }
+
+    /// The memory of the entry, including the allocations of its arrays.
+    var memoryBytes: Int { fields.reduce(80) { $0 + 64 + $1.count } }
   }
 
   /// The entries in non-empty chunks, oldest first. Copies of the stream share unmodified chunks.
@@ -19,8 +22,12 @@ package struct EntryStream: Hashable, Sendable {
   package private(set) var count = 0
   /// The highest ID ever assigned.
   private(set) var lastID = StreamID.min
+  /// The memory of the entries and of the arrays that hold the first chunk.
+  private(set) var memoryBytes = 128
 
   private static let chunkEntriesMax = 128
+  /// The size at which a snapshot chunk ends, because it is copied when it is written and read.
+  private static let snapshotChunkBytes = 1 << 20
 
   package init() {}
 
@@ -33,7 +40,17 @@ package struct EntryStream: Hashable, Sendable {
 
   /// The entire stream as snapshot chunks, oldest first.
   var snapshotChunks: [SnapshotChunk] {
-    var result = chunks.map { SnapshotChunk(entries: $0, lastID: $0[$0.count - 1].id) }
+    var result: [SnapshotChunk] = []
+    for chunk in chunks {
+      var (start, bytes) = (0, 0)
+      for (i, entry) in chunk.enumerated() {
+        bytes += entry.memoryBytes
+        guard bytes >= Self.snapshotChunkBytes || i == chunk.count - 1 else { continue }
+        let entries = i - start == chunk.count - 1 ? chunk : Array(chunk[start...i])
+        result.append(SnapshotChunk(entries: entries, lastID: entry.id))
+        (start, bytes) = (i + 1, 0)
+      }
+    }
     if result.last?.lastID != lastID { result.append(SnapshotChunk(entries: [], lastID: lastID)) }
     return result
   }
@@ -59,13 +76,16 @@ package struct EntryStream: Hashable, Sendable {
       chunks.append([entry])
     }
     count += 1
+    memoryBytes += entry.memoryBytes
     lastID = entry.id
   }
 
   /// Removes up to `limit` of the oldest entries.
   package mutating func removeFirst(_ limit: Int) {
     var remaining = min(limit, count)
+    guard remaining > 0 else { return }
     count -= remaining
+    for entry in chunks.joined().prefix(remaining) { memoryBytes -= entry.memoryBytes }
     let removedChunks = chunks.prefix { chunk in
       guard chunk.count <= remaining else { return false }
       remaining -= chunk.count
@@ -77,17 +97,21 @@ package struct EntryStream: Hashable, Sendable {
 
   /// Returns the number of entries whose ID is less than `id`.
   package func count(before id: StreamID) -> Int {
-    let earlierChunks = chunks.prefix { $0[$0.count - 1].id < id }
-    let earlierCount = earlierChunks.reduce(0) { $0 + $1.count }
-    return earlierCount
-      + (earlierChunks.count < chunks.count ? chunks[earlierChunks.count].firstIndex(from: id) : 0)
+    let i = firstChunk(from: id)
+    guard i < chunks.count else { return count }
+    // Only the first and the last chunk can be partially filled.
+    let earlier = i == 0 ? 0 : chunks[0].count + (i - 1) * Self.chunkEntriesMax
+    return earlier + chunks[i].firstIndex(from: id)
   }
+
+  /// The ID of the newest entry that has not been trimmed.
+  var newestID: StreamID? { chunks.last?.last?.id }
 
   /// Returns up to `limit` entries in `range`, oldest first unless `isReversed` is `true`.
   package func entries(in range: ClosedRange<StreamID>, limit: Int, isReversed: Bool) -> [Entry] {
     var found: [Entry] = []
     if isReversed {
-      for chunk in chunks.reversed() where chunk[0].id <= range.upperBound {
+      for chunk in chunks.prefix(firstChunk(from: range.upperBound) + 1).reversed() {
         for entry in chunk.reversed() where entry.id <= range.upperBound {
           guard entry.id >= range.lowerBound, found.count < limit else { return found }
           found.append(entry)

@@ -59,9 +59,9 @@ extension Keyspace {
   mutating func apply(
     _ append: StreamAppend, at time: UInt64
   ) throws(CommandError) -> Reply {
-    let stream = try stream(append.key)
-    guard stream != nil || append.createsStream else { return .null }
-    let id = try (stream?.lastID ?? .min).nextEntryID(append.idSpecifier, at: time)
+    let lastID = try stream(append.key)?.lastID
+    guard lastID != nil || append.createsStream else { return .null }
+    let id = try (lastID ?? .min).nextEntryID(append.idSpecifier, at: time)
     modifyStream(append.key) { stream in
       stream.append(EntryStream.Entry(id: id, fields: append.fields))
       if let trim = append.trim { _ = stream.trim(trim) }
@@ -77,7 +77,7 @@ extension Keyspace {
   /// Modifies the stream under `key` in place, creating it if needed. The key must not hold a
   /// string.
   private mutating func modifyStream<T>(_ key: [UInt8], _ body: (inout EntryStream) -> T) -> T {
-    self[key, default: .stream(EntryStream())].modifyStream(body)
+    modify(key, default: .stream(EntryStream())) { $0.modifyStream(body) }
   }
 }
 

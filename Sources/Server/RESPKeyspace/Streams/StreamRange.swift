@@ -48,19 +48,24 @@ extension StreamRange {
 
 extension Keyspace {
   func execute(_ range: StreamRange, _ budget: inout Int) throws(CommandError) -> Reply {
-    guard let stream = try stream(range.key) else { return .array([]) }
+    guard let stream = try lookups.record(stream(range.key)) else { return .array([]) }
     if let count = range.count, count <= 0 { return .nullArray }
     guard range.first <= range.last else { return .array([]) }
     let entries = stream.entries(
-      in: range.first...range.last, limit: Int(range.count ?? .max), isReversed: range.isReversed)
+      in: range.first...range.last, limit: min(Int(range.count ?? .max), entryLimit(for: budget)),
+      isReversed: range.isReversed)
     let replies = entries.replies(&budget)
     guard replies.count == entries.count else {
       throw CommandError(
-        "ERR stream range exceeds \(PendingReply.bytesMax) bytes; use COUNT to read it in batches"
+        "ERR stream range exceeds \(replyBytesMax) bytes; use COUNT to read it in batches"
       )
     }
     return .array(replies)
   }
+
+  /// Returns a number of entries that cannot all fit into `budget`, because the reply for an entry
+  /// counts as more than 64 bytes. A scan can stop there.
+  func entryLimit(for budget: Int) -> Int { budget / 64 + 2 }
 }
 
 extension [EntryStream.Entry] {

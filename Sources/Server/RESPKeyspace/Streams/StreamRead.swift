@@ -86,14 +86,18 @@ extension Keyspace {
     return read
   }
 
+  /// Returns the ID of the newest entry under `key`, or `nil` if there is no stream entry.
+  package func newestID(in key: [UInt8]) -> StreamID? { (try? stream(key))?.newestID }
+
   /// Reads entries until `budget` is used up. A partial result is not an error, because the client
   /// resumes from the last ID that it received.
   func execute(_ read: StreamRead, _ budget: inout Int) throws(CommandError) -> Reply {
     var found: [Reply.Pair] = []
     for source in read.sources {
       guard budget > 0 else { break }
-      guard let stream = try stream(source.key) else { continue }
-      let entries = stream.entries(from: source.position, limit: read.count ?? .max)
+      guard let stream = try lookups.record(stream(source.key)) else { continue }
+      let limit = min(read.count ?? .max, entryLimit(for: budget))
+      let entries = stream.entries(from: source.position, limit: limit)
       let replies = entries.replies(&budget)
       if !replies.isEmpty { found.append(Reply.Pair(.bulk(source.key), .array(replies))) }
     }

@@ -12,16 +12,20 @@ struct QueuedTransaction {
   private var precomputedReplies: [(position: Int, reply: Reply)] = []
   private(set) var isWrite = false
   private(set) var memoryBytes = 0
+  private(set) var argumentCount = 0
   /// Whether a command was rejected at queue time, which makes `EXEC` fail with `EXECABORT`.
   private(set) var isAborted = false
 
   var count: Int { commands.count + precomputedReplies.count }
+  /// `memoryBytes` and the allocations of each command and argument.
+  var allocatedBytes: Int { memoryBytes + 40 * argumentCount + 56 * count }
 
   /// Queues a command. Pass its `reply` if already known, or `nil` if the node must execute it.
   mutating func add(_ command: [[UInt8]], isWrite: Bool, reply: Reply?) {
     guard !isAborted else { return }
     if let reply { precomputedReplies.append((count, reply)) } else { commands.append(command) }
     memoryBytes += command.memoryBytes
+    argumentCount += command.count
     if isWrite { self.isWrite = true }
   }
 

@@ -12,7 +12,9 @@ struct ServerParameters {
     values = [
       // Every write is durable on a majority before it is acknowledged.
       ("appendonly", "yes"), ("appendfsync", "always"), ("save", ""),
-      ("databases", "1"), ("maxclients", "\(options.clientsMax)"), ("maxmemory", "0"),
+      ("databases", "1"), ("maxclients", "\(options.clientsMax)"),
+      ("maxmemory", "\(options.maxmemory ?? 0)"),
+      ("maxmemory-clients", "\(options.memoryBytesMax)"),
       ("maxmemory-policy", "noeviction"), ("proto-max-bulk-len", "\(options.requestBytesMax)"),
       ("timeout", "0"),
     ]

@@ -47,15 +47,15 @@ struct ConnectionStateMachine: ~Copyable {
 
   /// The part of a batch that is deferred until the earlier replies have been sent.
   enum Remainder {
-    /// Reads that have not been executed yet.
+    /// Requests that have not been executed yet.
     case requests(RequestBatch)
-    /// The unsent replies of a transaction that has been applied.
-    case replies([PendingReply])
+    /// The unsent replies of a transaction that has been applied, and the memory that they retain.
+    case replies([PendingReply], bytes: Int)
 
     var memoryBytes: Int {
       switch self {
-      case .requests(let batch): batch.memoryBytes
-      case .replies(let pending): pending.reduce(0) { $0 + $1.estimatedSize }
+      case .requests(let batch): batch.allocatedBytes
+      case .replies(_, let bytes): bytes
       }
     }
   }
@@ -73,6 +73,8 @@ struct ConnectionStateMachine: ~Copyable {
   private var outbox = Outbox()
   private let encoder: ReplyEncoder
   private var remainder: Remainder?
+  /// The requests that were split off the batch in flight. They come after `remainder`.
+  private var postponed: RequestBatch?
   private var state = State.idle
   private var lastTicketNumber: UInt64 = 0
   /// The memory used by the in-flight operation or its remainder, in bytes.
@@ -122,7 +124,7 @@ struct ConnectionStateMachine: ~Copyable {
     isClosed
       ? nil
       : inbox.memoryBytes + outbox.memoryBytes + operationBytes
-        + (client.transaction?.memoryBytes ?? 0)
+        + (postponed?.allocatedBytes ?? 0) + (client.transaction?.allocatedBytes ?? 0)
   }
 
   var unparsedBytes: Int { inbox.unparsedBytes }
@@ -176,6 +178,9 @@ struct ConnectionStateMachine: ~Copyable {
     finish(number, [OutboundReply(reply, client.version)])
   }
 
+  /// Takes back the last requests of the batch in flight, to be executed after its replies.
+  mutating func postpone(_ batch: RequestBatch) { postponed = batch }
+
   /// Recycles a buffer that has been written to the channel.
   mutating func reuse(_ sent: consuming ByteBuffer) { outbox.reuse(sent) }
 
@@ -193,6 +198,7 @@ struct ConnectionStateMachine: ~Copyable {
     state = .closed
     operationBytes = 0
     remainder = nil
+    postponed = nil
     inbox.clear()
     outbox.clear()
     client.transaction = nil
@@ -244,10 +250,11 @@ struct ConnectionStateMachine: ~Copyable {
   private mutating func dispatchNext() -> Action? {
     switch remainder.take() {
     case .requests(let batch): return startBatch(batch)
-    case .replies(let pending):
-      return .evaluateReplies(pending, beginOperation(bytes: operationBytes))
+    case .replies(let pending, let bytes):
+      return .evaluateReplies(pending, beginOperation(bytes: bytes))
     case nil: break
     }
+    if let batch = postponed.take() { return startBatch(batch) }
     var batch = RequestBatch()
     while let item = inbox.next() {
       if case .request(let arguments) = item {
@@ -271,7 +278,7 @@ struct ConnectionStateMachine: ~Copyable {
   private mutating func startBatch(_ batch: RequestBatch, _ transaction: QueuedTransaction? = nil)
     -> Action
   {
-    .execute(batch, transaction, beginOperation(bytes: batch.memoryBytes))
+    .execute(batch, transaction, beginOperation(bytes: batch.allocatedBytes))
   }
 
   /// Reports a protocol error and starts closing, because the remaining input cannot be parsed.
@@ -295,7 +302,10 @@ struct ConnectionStateMachine: ~Copyable {
       var batch = RequestBatch()
       batch.add(transaction)
       return startBatch(batch, transaction)
-    case .serverRequest(.clients(let subcommand)): return .clientSubcommand(subcommand)
+    case .serverRequest(.clients(let subcommand)):
+      // The subcommand may visit every connection, so it ends the turn.
+      dispatchCount = Self.dispatchesPerTurnMax
+      return .clientSubcommand(subcommand)
     case .serverRequest(let request): return .serverRequest(request, beginOperation(bytes: 0))
     case .close(let finalReply):
       if let finalReply { enqueue(finalReply) }
@@ -312,7 +322,6 @@ struct ConnectionStateMachine: ~Copyable {
       batch.add(arguments, isWrite: false)
       return startBatch(batch)
     }
-    // Add an estimate of the memory that `BlockedReaders` uses for each stream.
-    return .blockingRead(read, beginOperation(bytes: arguments.memoryBytes + arguments.count * 128))
+    return .blockingRead(read, beginOperation(bytes: read.memoryBytes))
   }
 }

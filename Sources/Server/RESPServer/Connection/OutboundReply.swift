@@ -10,7 +10,7 @@ enum OutboundReply: Sendable {
   /// A reply that is small enough to encode on the event loop.
   case small(Reply, ProtocolVersion)
   /// The unsent bytes of a large reply that is already encoded.
-  case large(ByteBuffer)
+  case large(Bytes)
 
   private static let smallBytesMax = 16 << 10
   /// The maximum size of a bulk string reply, in bytes. It equals `Keyspace.stringBytesMax`.
@@ -22,16 +22,22 @@ enum OutboundReply: Sendable {
   /// This initializer encodes a large reply on the calling thread. Avoid calling it on the event
   /// loop if the reply may be large.
   init(_ reply: Reply, _ version: ProtocolVersion) {
+    self = OutboundReply(reply, version, bytesMax: .max, reserve: { _ in true })!
+  }
+
+  /// Like `init(_:_:)`, but also limits the reply to `bytesMax` and passes the size of a large
+  /// reply to `reserve` before encoding it. Returns `nil` if `reserve` returns `false`.
+  init?(_ reply: Reply, _ version: ProtocolVersion, bytesMax: Int, reserve: (Int) -> Bool) {
     let size = reply.estimatedSize
-    let limit = if case .bulk = reply { Self.valueBytesMax } else { Self.aggregateBytesMax }
+    let typeLimit = if case .bulk = reply { Self.valueBytesMax } else { Self.aggregateBytesMax }
+    let limit = min(typeLimit, bytesMax - Self.smallBytesMax)
     if size <= Self.smallBytesMax {
       self = .small(reply, version)
     } else if size <= limit + Self.smallBytesMax {
+      guard reserve(size) else { return nil }
       var writer = ByteWriter(capacity: size)
       reply.encode(to: &writer, version)
-      var bytes = ByteBuffer()
-      bytes.writeBytes(writer.span)
-      self = .large(bytes)
+      self = .large(writer.finish())
     } else {
       self = .small(
         .error(
@@ -44,7 +50,7 @@ enum OutboundReply: Sendable {
   var estimatedSize: Int {
     switch self {
     case .small(let reply, _): reply.estimatedSize
-    case .large(let bytes): bytes.readableBytes
+    case .large(let bytes): bytes.count
     }
   }
 }

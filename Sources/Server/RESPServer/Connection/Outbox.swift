@@ -1,4 +1,5 @@
 import DequeModule
+import LogBuffers
 import NIOCore
 
 /// The replies that have not yet been written to a client's channel.
@@ -47,12 +48,14 @@ struct Outbox {
   private mutating func encode(_ outbound: OutboundReply, _ encoder: ReplyEncoder) {
     switch outbound {
     case .small(let reply, let version): encoder.encode(reply, version, to: &chunk)
-    case .large(var bytes):
-      var slice = bytes.readSlice(length: min(bytes.readableBytes, Self.chunkBytes))!
-      chunk.writeBuffer(&slice)
-      guard bytes.readableBytes > 0 else { return }
-      backlog.prepend(.large(bytes))
-      backlogBytes += bytes.readableBytes
+    case .large(let bytes):
+      // Fill the chunk exactly, because the capacity of a `ByteBuffer` is a power of two.
+      let count = min(bytes.count, Self.chunkBytes - chunk.readableBytes)
+      let part: Bytes = bytes[0..<count]
+      chunk.writeBytes(part.span)
+      guard count < bytes.count else { return }
+      backlog.prepend(.large(bytes[count..<bytes.count]))
+      backlogBytes += bytes.count - count
     }
   }
 

@@ -9,12 +9,37 @@ struct RequestBatch {
   private(set) var requests: [Request] = []
   private(set) var isWrite = false
   private(set) var memoryBytes = 0
+  private var argumentCount = 0
 
   // These limits keep one batch from delaying other clients.
   private static let bytesMax = 256 << 10
   private static let countMax = 1024
 
+  init() {}
+
+  /// Creates a batch from valid requests.
+  init(_ requests: some Sequence<Request>) {
+    self.requests = Array(requests)
+    isWrite = self.requests.contains(where: \.isWrite)
+    for request in self.requests {
+      switch request {
+      case .command(let arguments): count(arguments)
+      case .exec(let commands): for arguments in commands { count(arguments) }
+      }
+    }
+  }
+
+  private mutating func count(_ arguments: [[UInt8]]) {
+    memoryBytes += arguments.memoryBytes
+    argumentCount += arguments.count
+  }
+
   var isEmpty: Bool { requests.isEmpty }
+  /// `memoryBytes` and the allocation of each argument, which dominates if the arguments are short.
+  var allocatedBytes: Int { memoryBytes + 40 * argumentCount }
+  /// An upper bound on what the batch adds to `Keyspace.usedBytes`. No command stores more than its
+  /// arguments and, per argument, 128 bytes of overhead.
+  var growthBytesMax: Int { memoryBytes + 112 * argumentCount }
 
   func hasCapacity(for arguments: [[UInt8]]) -> Bool {
     isEmpty
@@ -22,23 +47,21 @@ struct RequestBatch {
   }
 
   mutating func add(_ arguments: [[UInt8]], isWrite: Bool) {
-    memoryBytes += arguments.memoryBytes
+    count(arguments)
     requests.append(.command(arguments))
     if isWrite { self.isWrite = true }
   }
 
   mutating func add(_ transaction: QueuedTransaction) {
     memoryBytes += transaction.memoryBytes
+    argumentCount += transaction.argumentCount
     requests.append(.exec(transaction.commands))
     if transaction.isWrite { isWrite = true }
   }
 
   /// Returns the batch without its first `count` requests, or `nil` if no requests remain.
   func remainder(after count: Int) -> RequestBatch? {
-    guard count < requests.count else { return nil }
-    var batch = self
-    batch.requests.removeFirst(count)
-    return batch
+    count < requests.count ? RequestBatch(requests[count...]) : nil
   }
 
   /// Encodes the batch as the payload of a log entry.

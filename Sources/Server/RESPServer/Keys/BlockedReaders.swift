@@ -21,15 +21,17 @@ final class BlockedReader: Sendable {
 /// the state machine lane.
 final class BlockedReaders {
   private typealias ReaderID = UInt64
+  /// A reader that waits for an entry with an ID greater than `position`.
+  private typealias Registration = (id: ReaderID, position: StreamID)
 
   private var waiting: [ReaderID: (read: StreamRead, reader: BlockedReader)] = [:]
   /// The readers of each stream, in arrival order. May include finished and canceled readers.
-  private var readerIDsByKey: [[UInt8]: [ReaderID]] = [:]
+  private var registrations: [[UInt8]: [Registration]] = [:]
   private var lastID: ReaderID = 0
-  /// The total number of IDs in `readerIDsByKey`.
-  private var registrationCount = 0
-  /// Finished and canceled readers are removed when `registrationCount` exceeds this value.
-  private var pruneThreshold = 64
+  /// The memory of the active readers at the last pruning, and of all readers added since then.
+  private var memoryBytes = 0
+  /// Finished and canceled readers are removed when `memoryBytes` exceeds this value.
+  private var pruneThreshold = 0
 
   var isEmpty: Bool { waiting.isEmpty }
 
@@ -41,48 +43,63 @@ final class BlockedReaders {
     lastID += 1
     // Replace `$` with the stream's current last ID. If each retry evaluated `$` again, it would
     // skip the entries that were added while the reader waited.
-    waiting[lastID] = (keyspace.resolvePositions(read), reader)
-    let keys = Set(read.sources.map(\.key))
-    for key in keys { readerIDsByKey[key, default: []].append(lastID) }
-    registrationCount += keys.count
-    if registrationCount > pruneThreshold { pruneStaleReaders() }
+    let resolved = keyspace.resolvePositions(read)
+    waiting[lastID] = (resolved, reader)
+    let positions = Dictionary(resolved.sources.map { ($0.key, $0.lastSeenID) }) { min($0, $1) }
+    for (key, position) in positions { registrations[key, default: []].append((lastID, position)) }
+    memoryBytes += resolved.memoryBytes
+    if memoryBytes > pruneThreshold { pruneStaleReaders() }
   }
 
   /// Retries the reads that are blocked on `streams`, which may have new entries.
+  ///
+  /// A reader that stays blocked costs one comparison, however many streams it names.
   func retryReads(for streams: [[UInt8]], in keyspace: Keyspace) {
-    for stream in streams { retryReads(for: readerIDsByKey[stream] ?? [], in: keyspace) }
+    for stream in streams {
+      guard let readers = registrations[stream], let newest = keyspace.newestID(in: stream) else {
+        continue
+      }
+      for reader in readers where reader.position < newest { retryRead(reader.id, in: keyspace) }
+      let remaining = readers.filter { $0.position >= newest }
+      registrations[stream] = remaining.isEmpty ? nil : remaining
+    }
   }
 
   /// Retries all blocked reads after a snapshot has replaced the keyspace.
-  func retryAllReads(in keyspace: Keyspace) { retryReads(for: waiting.keys.sorted(), in: keyspace) }
-
-  private func retryReads(for ids: [ReaderID], in keyspace: Keyspace) {
-    for id in ids {
-      guard let (read, reader) = waiting[id] else { continue }
-      guard reader.isWaiting else {
-        waiting[id] = nil
-        continue
-      }
-      let reply = keyspace.execute(.streamRead(read))
-      // Keep waiting after a `WRONGTYPE` error, because the key may hold a stream again later.
-      switch reply {
-      case .nullArray, .error: continue
-      default:
-        waiting[id] = nil
-        reader.complete(reply)
-      }
-    }
+  func retryAllReads(in keyspace: Keyspace) {
+    for id in waiting.keys.sorted() { retryRead(id, in: keyspace) }
   }
 
-  /// Removes finished and canceled readers. The threshold grows with the number of remaining
-  /// readers, which amortizes the cost.
+  private func retryRead(_ id: ReaderID, in keyspace: Keyspace) {
+    guard let (original, reader) = waiting[id] else { return }
+    // Read only the streams with new entries. A key that now holds a string is not an error,
+    // because it may hold a stream again later.
+    var read = original
+    read.sources.removeAll { keyspace.newestID(in: $0.key) ?? .min <= $0.lastSeenID }
+    guard !read.sources.isEmpty else { return }
+    waiting[id] = nil
+    if reader.isWaiting { reader.complete(keyspace.execute(.streamRead(read))) }
+  }
+
+  /// Removes finished and canceled readers. The threshold grows with the remaining readers, which
+  /// amortizes the cost.
   private func pruneStaleReaders() {
     waiting = waiting.filter { $0.value.reader.isWaiting }
-    readerIDsByKey = readerIDsByKey.compactMapValues { ids in
-      let active = ids.filter { waiting[$0] != nil }
+    registrations = registrations.compactMapValues { readers in
+      let active = readers.filter { waiting[$0.id] != nil }
       return active.isEmpty ? nil : active
     }
-    registrationCount = readerIDsByKey.values.reduce(0) { $0 + $1.count }
-    pruneThreshold = max(64, 2 * registrationCount)
+    memoryBytes = waiting.values.reduce(0) { $0 + $1.read.memoryBytes }
+    pruneThreshold = max(16 << 10, 2 * memoryBytes)
   }
+}
+
+extension StreamRead {
+  /// The memory that `BlockedReaders` uses for the read.
+  var memoryBytes: Int { sources.reduce(0) { $0 + $1.key.count + 256 } }
+}
+
+extension StreamRead.Source {
+  /// The ID after which to read. The position must have been resolved.
+  fileprivate var lastSeenID: StreamID { if case .after(let id) = position { id } else { .max } }
 }

@@ -2,6 +2,7 @@ import LogBuffers
 package import LogFormat
 package import RESPKeyspace
 package import RaftLog
+import Synchronization
 
 /// The server's replicated state machine, which applies transactions to a `Keyspace`.
 ///
@@ -16,14 +17,18 @@ package struct KeyspaceMachine: StateMachine, SnapshotDeclining {
     package var replies: [PendingReply]
   }
 
-  package private(set) var keyspace = Keyspace()
+  package private(set) var keyspace: Keyspace
   /// Whether the node may take snapshots automatically. Becomes `false` once the state machine
   /// applies an entry that is not a transaction. Snapshots do not contain such entries, so the
   /// compaction that follows a snapshot would lose them.
   package private(set) var allowsAutomaticSnapshots = true
   let blockedReaders = BlockedReaders()
+  let usage: KeyspaceUsage
 
-  package init() {}
+  package init(replyBytesMax: Int = PendingReply.bytesMax, usage: KeyspaceUsage = KeyspaceUsage()) {
+    keyspace = Keyspace(replyBytesMax: replyBytesMax)
+    self.usage = usage
+  }
 
   /// Applies the transaction in `payload`.
   ///
@@ -39,31 +44,40 @@ package struct KeyspaceMachine: StateMachine, SnapshotDeclining {
     }
     let streams = blockedReaders.isEmpty ? [] : transaction.appendedStreams
     let replies = keyspace.apply(consume transaction, isAwaited: context.needsOutput)
+    usage.publish(keyspace.usedBytes)
     // Wake readers now, because the next transaction may trim the new entries.
     blockedReaders.retryReads(for: streams, in: keyspace)
     return Output(index: context.index, replies: replies)
   }
 
   package func snapshot() -> StateCapture {
-    let keyspace = keyspace
-    return { state in try keyspace.encode { record throws in try state.write(record: record) } }
+    { [keyspace, usage] state in
+      usage.isWritingSnapshot.store(true, ordering: .relaxed)
+      defer { usage.isWritingSnapshot.store(false, ordering: .relaxed) }
+      try keyspace.encode { record throws in try state.write(record: record) }
+    }
   }
 
   package mutating func restore(from state: inout StateReader) throws {
-    var restored = Keyspace()
-    while let record = try state.readRecord() { try restored.restoreRecord(record.span) }
-    keyspace = restored
+    // Free the old state first, so that the node does not need memory for both. If this method
+    // throws, the node discards the state machine.
+    keyspace.reset()
+    while let record = try state.readRecord() { try keyspace.restoreRecord(record.span) }
+    usage.publish(keyspace.usedBytes)
     blockedReaders.retryAllReads(in: keyspace)
   }
 }
 
 extension ReplicatedStateMachine<KeyspaceMachine> {
   /// Creates a node with an empty keyspace.
-  package convenience init(configuration: NodeConfiguration) {
+  package convenience init(
+    configuration: NodeConfiguration, replyBytesMax: Int = PendingReply.bytesMax,
+    usage: KeyspaceUsage = KeyspaceUsage()
+  ) {
     // The keyspace copies the bytes that it keeps, and caches replies in its own client sessions.
     let codec = LogCodec<Bytes>(encode: { $0 }, decodeInPlace: { $0 })
     self.init(
-      KeyspaceMachine(), codec: CommandCodec(command: codec, output: nil),
-      configuration: configuration)
+      KeyspaceMachine(replyBytesMax: replyBytesMax, usage: usage),
+      codec: CommandCodec(command: codec, output: nil), configuration: configuration)
   }
 }

@@ -47,8 +47,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// The size of the channel's write buffer when it was last sampled.
   private var sampledWriteBufferBytes = 0
   private var bytesWrittenSinceSample = 0
+  private var isSampleScheduled = false
   /// The bytes currently charged to this client in the shared memory budget.
-  private var chargedBytes = 0
+  private(set) var chargedBytes = 0
   /// Disconnects the client if the channel is unwritable and its write buffer stops shrinking.
   private var writeStallTimer: Scheduled<Void>?
   /// Disconnects a client that reads its replies too slowly. The timer runs while a closing
@@ -67,8 +68,12 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// The write buffer sizes at which the handler stops (`high`) and resumes (`low`) reading
   /// requests. They are large because some clients send an entire long pipeline before they read
   /// any reply. Such a client would stall if the handler stopped reading partway through.
-  static let writeBufferWaterMark = ChannelOptions.Types.WriteBufferWaterMark(
-    low: 16 << 20, high: 64 << 20)
+  static func writeBufferWaterMark(
+    _ options: ServerOptions
+  ) -> ChannelOptions.Types.WriteBufferWaterMark {
+    let high = min(options.memoryBytesMax / 4, 64 << 20)
+    return .init(low: high / 4, high: high)
+  }
   /// The timeout of `writeStallTimer` and `drainTimer`.
   private static let slowClientTimeout = TimeAmount.seconds(60)
   /// How long to wait for the client to close the connection after the server half-closes it.
@@ -95,6 +100,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   func channelActive(context: ChannelHandlerContext) {
     service.clients.register(self)
     guard service.isOverClientLimit else { return }
+    service.clients.traffic.rejectedConnections += 1
     connection.enqueue(.error("ERR max number of clients reached"))
     connection.closeAfterReplies()
     process()
@@ -111,7 +117,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
-    connection.receive(unwrapInboundIn(data))
+    let bytes = unwrapInboundIn(data)
+    service.clients.traffic.inputBytes += bytes.readableBytes
+    connection.receive(bytes)
   }
 
   func channelReadComplete(context: ChannelHandlerContext) {
@@ -185,11 +193,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     switch connection.next(isWritable: isWritable) {
     case .send(let chunk): send(chunk)
     case .execute(let batch, let transaction, let ticket):
-      let work =
-        batch.isWrite
-        ? ClientOperation.Work.write(
-          batch.encodeEntry(at: service.host.wallClockMilliseconds), count: batch.requests.count)
-        : .read(batch)
+      let work = batch.isWrite ? ClientOperation.Work.admit(batch) : .read(batch)
       ClientOperation(work, for: self, ticket, transaction, service).start()
     case .evaluateReplies(let pending, let ticket):
       ClientOperation(.evaluateReplies(pending), for: self, ticket, nil, service).start()
@@ -215,6 +219,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private func send(_ chunk: consuming ByteBuffer) {
     guard let context else { return }
     bytesWrittenSinceSample += chunk.readableBytes
+    service.clients.traffic.outputBytes += chunk.readableBytes
     // Flushing can reenter this handler.
     context.writeAndFlush(wrapOutboundOut(copy chunk), promise: nil)
     connection.reuse(chunk)
@@ -224,11 +229,16 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     connection.isInFlight(ticket.number)
   }
 
+  /// Takes back the requests at the end of the batch in flight that were not admitted.
+  func postpone(_ batch: RequestBatch) { connection.postpone(batch) }
+
   /// Delivers the result of an operation. Ignores the result if `ticket` is no longer in flight.
   func finish(_ ticket: ConnectionStateMachine.Ticket, _ output: ClientOperation.Output) {
     guard connection.finish(ticket.number, output.replies, remainder: output.remainder) else {
+      _ = service.clients.charge(-output.reservedBytes, clientTotal: 0)
       return
     }
+    chargedBytes += output.reservedBytes
     if output.index > 0 { lastWriteIndex = output.index }
     // Cancel the drain timer, because the client has made progress: the operation that just
     // finished could not have started unless the channel had room for more replies.
@@ -255,9 +265,11 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   private func startBlockingRead(_ read: StreamRead, _ ticket: ConnectionStateMachine.Ticket) {
     let host = service.host
+    let empty = ReplyBuilder(service.clients, ticket.version, nil, clientBytes: chargedBytes)
     let reader = BlockedReader { reply in
-      let output = ClientOperation.Output(replies: [OutboundReply(reply, ticket.version)])
-      host.execute { [self] in finish(ticket, output) }
+      var builder = empty
+      if !builder.add(reply) { _ = builder.add(.noReplyMemory) }
+      host.execute { [self, output = builder.output] in finish(ticket, output) }
     }
     blockedState = .streamRead(ticket, reader, timeoutMilliseconds: read.blockMilliseconds ?? 0)
     ClientOperation(.blockingRead(read, reader), for: self, ticket, nil, service).start()
@@ -407,6 +419,13 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     // last sample and few bytes have been written since.
     if sampledWriteBufferBytes > 0 || bytesWrittenSinceSample >= Self.sampleIntervalBytes {
       (sampledWriteBufferBytes, bytesWrittenSinceSample) = (writeBufferBytes, 0)
+    }
+    // No event reports that the write buffer has drained, and an idle client must not stay charged.
+    if sampledWriteBufferBytes > 0, !exchange(&isSampleScheduled, with: true) {
+      context?.eventLoop.scheduleTask(in: .milliseconds(50)) { [self] in
+        isSampleScheduled = false
+        updateMemoryUsage()
+      }
     }
     let total = connectionBytes + sampledWriteBufferBytes
     let delta = total - chargedBytes

@@ -13,6 +13,9 @@ import RaftLog
 /// it at a time, so it needs no lock.
 final class ClientOperation: @unchecked Sendable {
   enum Work {
+    /// Asks `WriteAdmission` about a batch that contains a write. The operation then continues as a
+    /// `write` of the admitted requests, or replies with `OOM`.
+    case admit(RequestBatch)
     /// Proposes a log entry that contains `count` requests.
     case write(Bytes, count: Int)
     /// Executes a batch of read-only requests.
@@ -26,7 +29,7 @@ final class ClientOperation: @unchecked Sendable {
     fileprivate var requestCount: Int {
       switch self {
       case .write(_, let count): count
-      case .read(let batch): batch.requests.count
+      case .admit(let batch), .read(let batch): batch.requests.count
       case .evaluateReplies, .blockingRead: 1
       }
     }
@@ -36,18 +39,25 @@ final class ClientOperation: @unchecked Sendable {
   struct Output {
     /// The log index of the write, or 0 if the operation wrote nothing.
     var index: LogIndex = 0
-    /// The replies to a non-empty prefix of the requests.
+    /// The replies to a prefix of the requests. It is empty only if the clients' memory budget has
+    /// no room for the first reply of a read.
     var replies: [OutboundReply]
     /// The work to resume once the client can accept more replies.
     var remainder: ConnectionStateMachine.Remainder?
+    /// The bytes that `ReplyBuilder` has charged to the clients' memory budget.
+    var reservedBytes = 0
   }
 
-  private let work: Work
+  private var work: Work
   private let client: ClientHandler
   private let ticket: ConnectionStateMachine.Ticket
   private let transaction: QueuedTransaction?
   private let service: ClientService
   private let startedAt: Duration
+  /// The memory that the client used when the operation was created.
+  private let clientBytes: Int
+  /// The growth that `WriteAdmission` has reserved, or `nil` unless a write has been admitted.
+  private var admittedBytes: Int?
   /// The result of the latest attempt, stored for the hop back to the event loop.
   private var attemptResult = AttemptResult.readerRegistered
 
@@ -55,11 +65,11 @@ final class ClientOperation: @unchecked Sendable {
     case success(Output)
     /// The read was handed to `BlockedReaders`, which delivers the reply.
     case readerRegistered
+    /// The keyspace was read for `WriteAdmission`. The output is `nil` if it is within the limit.
+    case checked(KeyspaceUsage, Output?)
     case failure(ReplicatedLogError)
   }
 
-  /// The number of reply bytes after which an operation defers its remaining requests.
-  private static let replyBytesMax = 4 << 20
   /// The delay before a failed attempt is retried. `WAIT` polls at the same interval.
   static let retryInterval = Duration.milliseconds(10)
 
@@ -75,12 +85,14 @@ final class ClientOperation: @unchecked Sendable {
     self.transaction = transaction
     self.service = service
     startedAt = service.host.now
+    clientBytes = client.chargedBytes
   }
 
   // MARK: Execution
 
   func start() {
     switch work {
+    case .admit(let batch): admit(batch)
     case .write(let entry, _):
       service.log.perform(payload: entry) { [self] in handleWriteResult($0) }
     case .read, .blockingRead:
@@ -93,6 +105,39 @@ final class ClientOperation: @unchecked Sendable {
       service.host.execute(on: .stateMachine) { [self] in
         finishAttempt(with: .success(makeOutput(pending)))
       }
+    }
+  }
+
+  private func admit(_ batch: RequestBatch) {
+    switch service.admission.decide(batch) {
+    case .propose(let count, let reservedBytes):
+      admittedBytes = reservedBytes
+      var admitted = batch
+      if let rest = batch.remainder(after: count) {
+        client.postpone(rest)
+        admitted = RequestBatch(batch.requests[..<count])
+      }
+      work = .write(admitted.encodeEntry(at: service.host.wallClockMilliseconds), count: count)
+      start()
+    case .wait: service.admission.wait { [self] in retry() }
+    case .check(let limit):
+      service.log.attemptRead { [self] result in
+        switch result {
+        case .success(let machine):
+          let isFull = machine.keyspace.usedBytes > limit
+          finishAttempt(with: .checked(machine.usage, isFull ? reject(batch, machine) : nil))
+        case .failure(let error): finishAttempt(with: .failure(error))
+        }
+      }
+    }
+  }
+
+  /// Rejects the requests that can add data and executes the reads among them, up to the first
+  /// write that needs the log.
+  private func reject(_ batch: RequestBatch, _ machine: KeyspaceMachine) -> Output {
+    let requests = Array(batch.requests.prefix { !$0.isWrite || $0.canGrow })
+    return makeOutput(for: batch) { emit in
+      machine.keyspace.executeWithoutGrowth(requests, bytesMax: ReplyBuilder.bytesMax, emit)
     }
   }
 
@@ -114,40 +159,37 @@ final class ClientOperation: @unchecked Sendable {
   private func executeRead(on machine: KeyspaceMachine) -> AttemptResult {
     switch work {
     case .read(let batch):
-      var replies: [OutboundReply] = []
-      machine.keyspace.execute(batch.requests, bytesMax: Self.replyBytesMax) {
-        replies.append(makeOutboundReply($0))
-      }
-      let remainder = batch.remainder(after: replies.count)
       return .success(
-        Output(
-          replies: replies, remainder: remainder.map(ConnectionStateMachine.Remainder.requests)))
+        makeOutput(for: batch) { emit in
+          machine.keyspace.execute(batch.requests, bytesMax: ReplyBuilder.bytesMax, emit)
+        })
     case .blockingRead(let read, let reader):
       machine.blockedReaders.add(reader, read, in: machine.keyspace)
       return .readerRegistered
-    case .write, .evaluateReplies: preconditionFailure("operation is not a read")
+    case .admit, .write, .evaluateReplies: preconditionFailure("operation is not a read")
     }
   }
 
-  /// Evaluates the `pending` replies in order until their total size reaches about `replyBytesMax`.
-  /// Any replies not yet evaluated become the output's `remainder`. Evaluation can be slow, so do
-  /// not call this method on the event loop.
+  private func makeReplyBuilder() -> ReplyBuilder {
+    ReplyBuilder(service.clients, ticket.version, transaction, clientBytes: clientBytes)
+  }
+
+  /// Collects the replies that `execute` emits while the clients' memory budget has room. The
+  /// requests without a reply become the remainder.
+  private func makeOutput(for batch: RequestBatch, _ execute: ((Reply) -> Void) -> Void) -> Output {
+    var (builder, hasRoom) = (makeReplyBuilder(), true)
+    execute { if hasRoom { hasRoom = builder.add($0) } }
+    var output = builder.output
+    output.remainder = batch.remainder(after: output.replies.count).map { .requests($0) }
+    return output
+  }
+
+  /// Evaluates the first `pending` replies. Evaluation can be slow, so do not call this method on
+  /// the event loop.
   private func makeOutput(_ pending: [PendingReply], at index: LogIndex = 0) -> Output {
-    var replies: [OutboundReply] = []
-    PendingReply.evaluate(pending, bytesMax: Self.replyBytesMax) {
-      replies.append(makeOutboundReply($0))
-    }
-    let remainder = pending[replies.count...]
-    return Output(
-      index: index, replies: replies,
-      remainder: remainder.isEmpty ? nil : .replies(Array(remainder)))
-  }
-
-  private func makeOutboundReply(_ reply: Reply) -> OutboundReply {
-    guard let transaction, case .array(let items) = reply else {
-      return OutboundReply(reply, ticket.version)
-    }
-    return OutboundReply(transaction.mergeReplies(items), ticket.version)
+    var builder = makeReplyBuilder()
+    builder.add(pending, at: index)
+    return builder.output
   }
 
   // MARK: Completion
@@ -158,18 +200,41 @@ final class ClientOperation: @unchecked Sendable {
   }
 
   private func handleAttemptResult() {
-    switch attemptResult {
-    case .success(let output): client.finish(ticket, output)
+    // Move the result out. The lane keeps the operation alive until it has served all ready
+    // requests, which can be long after the client has released the memory of these replies.
+    switch exchange(&attemptResult, with: .readerRegistered) {
+    case .success(let output): finish(with: output)
     case .readerRegistered: client.startBlockTimeout(ticket)
+    case .checked(let usage, let output):
+      service.admission.synchronize(with: usage, at: service.host.now)
+      if let output { finish(with: output) } else { retry() }
     case .failure(let failure):
       let error = service.log.preparedRuntime.explain(failure)
-      guard !shouldRetry(after: error) else {
-        return service.host.execute(at: service.host.now + Self.retryInterval) { [self] in retry() }
-      }
-      let replies = Array(repeating: makeOutboundReply(error.reply), count: work.requestCount)
-      client.finish(ticket, Output(replies: replies))
+      guard !shouldRetry(after: error) else { return retryLater() }
+      releaseAdmission(isOutcomeUnknown: error.mayHaveTakenEffect)
+      fail(with: error.reply)
     }
   }
+
+  private func finish(with output: Output) {
+    if output.replies.isEmpty, output.remainder != nil {
+      return hasTimedOut ? fail(with: .noReplyMemory) : retryLater()
+    }
+    releaseAdmission()
+    client.finish(ticket, output)
+  }
+
+  private func fail(with reply: Reply) {
+    let replies = Array(repeating: OutboundReply(reply, ticket.version), count: work.requestCount)
+    client.finish(ticket, Output(replies: replies))
+  }
+
+  private func releaseAdmission(isOutcomeUnknown: Bool = false) {
+    guard let bytes = admittedBytes.take() else { return }
+    service.admission.release(bytes, isOutcomeUnknown: isOutcomeUnknown)
+  }
+
+  private var hasTimedOut: Bool { service.host.now >= startedAt + service.options.leaderTimeout }
 
   /// Returns `true` for a `notLeader` or `storage` error, provided that the node is still running
   /// as a member and `leaderTimeout` has not elapsed.
@@ -177,12 +242,15 @@ final class ClientOperation: @unchecked Sendable {
   /// Both errors mean that the attempt had no effect. A retry after a `storage` error can succeed
   /// if a node with free disk space becomes the leader.
   private func shouldRetry(after error: ReplicatedLogError) -> Bool {
-    [.notLeader, .storage].contains(error.code) && service.log.outcome == nil
-      && service.host.now < startedAt + service.options.leaderTimeout
+    [.notLeader, .storage].contains(error.code) && service.log.outcome == nil && !hasTimedOut
       && !error.isFromRemovedNode
   }
 
+  private func retryLater() {
+    service.host.execute(at: service.host.now + Self.retryInterval) { [self] in retry() }
+  }
+
   private func retry() {
-    if client.isWaiting(for: ticket) { start() }
+    if client.isWaiting(for: ticket) { start() } else { releaseAdmission() }
   }
 }

@@ -5,13 +5,18 @@ import Synchronization
 ///
 /// The budget covers the memory used for requests and replies. It is a soft limit: while the total
 /// exceeds it, a client is disconnected if its own use grows and is above `guaranteedBytes`.
+/// Large replies are reserved before they are encoded; see `ReplyBuilder`.
 ///
 /// Use the registry only on its event loop, unless a method says otherwise.
 final class ClientRegistry: @unchecked Sendable {
-  private let memoryBytesMax: Int
+  let memoryBytesMax: Int
   private var handlers: [UInt64: ClientHandler] = [:]
   private var lastID: UInt64 = 0
-  private var memoryBytes = 0
+  private let chargedBytes = Atomic(0)
+  /// The memory that a client may use even if the budget is exceeded. Half of the budget is divided
+  /// equally among the clients.
+  private let guaranteedBytes = Atomic(0)
+  private var rateSample: (time: Duration, count: UInt64, rate: Int)?
   private var isShuttingDown = false
   private let shutdownState = Mutex<
     (isComplete: Bool, waiters: [CheckedContinuation<Void, Never>])
@@ -32,9 +37,10 @@ final class ClientRegistry: @unchecked Sendable {
   var acceptedCount: UInt64 { lastID }
   var all: [ClientHandler] { handlers.values.sorted { $0.id < $1.id } }
 
-  /// The memory that a client may use even if the budget is exceeded. Half of the budget is divided
-  /// equally among the clients.
-  private var guaranteedBytes: Int { memoryBytesMax / 2 / max(handlers.count, 1) }
+  /// The memory of all clients' requests and replies.
+  var memoryBytes: Int { chargedBytes.load(ordering: .relaxed) }
+  /// The totals since startup that `INFO` reports.
+  var traffic = (inputBytes: 0, outputBytes: 0, rejectedConnections: 0)
 
   init(memoryBytesMax: Int) { self.memoryBytesMax = memoryBytesMax }
 
@@ -47,21 +53,43 @@ final class ClientRegistry: @unchecked Sendable {
 
   func register(_ handler: ClientHandler) {
     handlers[handler.id] = handler
+    updateGuarantee()
     if isShuttingDown { handler.drainAndClose() }
   }
 
   func unregister(_ handler: ClientHandler) {
     handlers[handler.id] = nil
+    updateGuarantee()
     closedConnectionRequestCount += handler.requestCount
     completeShutdownIfDrained()
   }
 
+  private func updateGuarantee() {
+    guaranteedBytes.store(memoryBytesMax / 2 / max(handlers.count, 1), ordering: .relaxed)
+  }
+
   /// Records that a client's memory use changed by `delta` bytes and is now `clientTotal` bytes.
+  /// Safe to call from any thread.
   ///
   /// - Returns: `false` if the client is over budget and must be disconnected.
   func charge(_ delta: Int, clientTotal: Int) -> Bool {
-    memoryBytes += delta
-    return delta <= 0 || memoryBytes <= memoryBytesMax || clientTotal <= guaranteedBytes
+    let total = chargedBytes.add(delta, ordering: .relaxed).newValue
+    return delta <= 0 || total <= memoryBytesMax
+      || clientTotal <= guaranteedBytes.load(ordering: .relaxed)
+  }
+
+  /// Returns the requests per second since the previous call. Calls less than 100 ms apart, which
+  /// would give a noisy rate, return the same value.
+  func sampleRequestRate(at now: Duration) -> Int {
+    let count = requestCount
+    guard let last = rateSample else {
+      rateSample = (now, count, 0)
+      return 0
+    }
+    guard now - last.time >= .milliseconds(100) else { return last.rate }
+    let rate = Int(Double(count - last.count) / ((now - last.time) / Duration.seconds(1)))
+    rateSample = (now, count, rate)
+    return rate
   }
 
   // MARK: Shutdown

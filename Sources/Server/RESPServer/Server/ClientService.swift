@@ -20,16 +20,22 @@ package final class ClientService: Sendable {
   let options: ServerOptions
   let logger: Logger
   let clients: ClientRegistry
+  let admission: WriteAdmission
   let encoder = ReplyEncoder()
   private let startedAt: Duration
+  /// Identifies this run of the server, so that monitoring tools can detect a restart.
+  private let runID = String((0..<40).map { _ in "0123456789abcdef".randomElement()! })
 
   package init(
     _ log: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost, _ options: ServerOptions,
     logger: Logger
   ) {
+    var options = options
+    options.maxmemory = log.configuration.options.stateBytesMax
     (self.log, self.host, self.options, self.logger) = (log, host, options, logger)
     startedAt = host.now
     clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax)
+    admission = WriteAdmission(log, logger: logger)
   }
 
   /// Creates the handler for a new connection. Call this on the event loop.
@@ -65,25 +71,22 @@ package final class ClientService: Sendable {
   }
 
   private func report() async -> ServerReport {
-    let status = try? await log.status()
-    let keys = try? await Promise.awaiting { reply in
-      log.readImmediately { reply.complete($0.map { $0.keyspace.count }) }
+    var report = ServerReport(options: options, runID: runID, uptime: host.now - startedAt)
+    report.timeMilliseconds = host.wallClockMilliseconds
+    report.process = options.processStatistics?()
+    report.clusterMaxmemory = log.stateBytesMax
+    report.status = try? await log.status()
+    let keyspace = try? await Promise.awaiting { reply in
+      log.readImmediately { reply.complete($0.map(ServerReport.Keyspace.init)) }
     }
-    let uptime = host.now - startedAt
-    return await withCheckedContinuation { continuation in
+    report.keyspace = keyspace ?? report.keyspace
+    report.clients = await withCheckedContinuation { continuation in
       let isScheduled = host.execute { [self] in
-        continuation.resume(
-          returning: ServerReport(
-            options: options, uptime: uptime, clients: clients.count,
-            blockedClients: clients.blockedCount, connections: clients.acceptedCount,
-            requests: clients.requestCount, keys: keys, status: status))
+        continuation.resume(returning: ServerReport.Clients(clients, at: host.now))
       }
-      guard !isScheduled else { return }
-      continuation.resume(
-        returning: ServerReport(
-          options: options, uptime: uptime, clients: 0, blockedClients: 0, connections: 0,
-          requests: 0))
+      if !isScheduled { continuation.resume(returning: ServerReport.Clients()) }
     }
+    return report
   }
 
   /// Implements `WAIT` by polling until `count` nodes other than the leader have the entry at
@@ -96,6 +99,8 @@ package final class ClientService: Sendable {
     async -> Int64
   {
     let deadline = timeoutMilliseconds == 0 ? nil : host.now + .milliseconds(timeoutMilliseconds)
+    // Back off, because thousands of clients may wait for a replica that is down.
+    var interval = ClientOperation.retryInterval
     while true {
       guard let status = try? await log.status() else { return 0 }
       let voters = status.configuration.configuration.members.count(where: \.suffrage.votes)
@@ -104,7 +109,8 @@ package final class ClientService: Sendable {
       if replicas >= count || status.role != .leader || hasTimedOut || Task.isCancelled {
         return Int64(replicas)
       }
-      try? await Task.sleep(for: ClientOperation.retryInterval)
+      try? await Task.sleep(for: min(interval, deadline.map { $0 - host.now } ?? interval))
+      interval = min(interval * 5 / 4, .seconds(1))
     }
   }
 

@@ -135,7 +135,9 @@ package final class RESPServer: Service, @unchecked Sendable {
         .recvAllocator,
         value: AdaptiveRecvByteBufferAllocator(minimum: 1024, initial: 4096, maximum: 256 << 10)
       )
-      .childChannelOption(.writeBufferWaterMark, value: ClientHandler.writeBufferWaterMark)
+      .childChannelOption(
+        .writeBufferWaterMark, value: ClientHandler.writeBufferWaterMark(service.options)
+      )
       .childChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture { try self.configurePipeline(channel) }
       }

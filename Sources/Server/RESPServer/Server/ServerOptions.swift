@@ -26,6 +26,10 @@ package struct ServerOptions: Sendable {
   package var leaderTimeout = Duration.seconds(3)
   /// The raftlog version that `INFO` reports.
   package var version = ""
+  /// Samples the process for `INFO`. Without it, `INFO` omits the fields that describe the process.
+  package var processStatistics: (@Sendable () -> ProcessStatistics)?
+  /// The node's `stateBytesMax`, which `ClientService` copies here for `CONFIG GET` and `INFO`.
+  var maxmemory: Int?
 
   /// The Redis version whose behavior the commands match.
   static let redisVersion = "7.0.15"

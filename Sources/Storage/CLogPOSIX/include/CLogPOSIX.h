@@ -56,6 +56,23 @@ uint64_t raftlog_free_bytes(const char *path);
 /// Returns the peak resident set size in bytes, or 0 if getrusage(2) fails.
 uint64_t raftlog_peak_resident_bytes(void);
 
+/// The memory limits and the resource use of the process. A missing limit is UINT64_MAX.
+typedef struct {
+  uint64_t physical_bytes;
+  /// The soft limits RLIMIT_DATA and RLIMIT_AS.
+  uint64_t data_bytes_max, address_space_bytes_max;
+  uint64_t page_bytes;
+  double user_seconds, system_seconds;
+  int process_id;
+} raftlog_resources;
+
+/// Samples the resources with sysconf(3), getrlimit(2) and getrusage(2).
+raftlog_resources raftlog_get_resources(void);
+
+/// Makes all threads share one malloc arena, because glibc reserves 64 MiB of address space for
+/// each further arena. Call it before starting threads. Does nothing without glibc.
+void raftlog_use_one_malloc_arena(void);
+
 /// Raises the soft limit on open file descriptors as far as allowed and returns the resulting
 /// limit. Returns 256 if the limit cannot be read.
 uint64_t raftlog_raise_descriptor_limit(void);

@@ -39,13 +39,14 @@ struct Serve: ParsableCommand {
   func run() throws {
     var log = ServeLog()
     try runCommand {
+      let memory = MemoryPlan()
       let input = try StandardInput()
       // Install the handler before any other thread starts, so that all threads inherit the signal
       // mask.
       _ = InterruptHandler(stopping: input)
       let sources = try SettingsReader(options)
       log = try ServeLog(sources)
-      var settings = try ServeSettings(sources)
+      var settings = try ServeSettings(sources, memory: memory)
       try RecoverQuorum.checkForInterruptedRecovery(at: settings.path)
       // The default `RLIMIT_NOFILE` is often far lower than the system allows.
       _ = raftlog_raise_descriptor_limit()

@@ -79,6 +79,15 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       """
+      The size of the keyspace above which commands that add data fail with OOM, or 0 for no \
+      limit. The lowest value among the voters applies. (default: about a third of the memory that \
+      the process may use)
+      """, valueName: "size"))
+  var maxmemory: String?
+
+  @Option(
+    help: .init(
+      """
       Take a snapshot when the log has grown by this size or by the size of the last snapshot, \
       whichever is larger. Use `off` to disable. (default: 64MiB)
       """, valueName: "size"))

@@ -46,14 +46,27 @@ struct ServeSession: Sendable {
     // Disable the node's own retries. `RESPServer` and `propose` retry instead, so that they can
     // give up when the client disconnects or the input is stopped.
     configuration.requestTimeout = .zero
-    let node = Node(configuration: configuration)
+    let (memory, usage) = (settings.memory, KeyspaceUsage())
+    if settings.node.stateBytesMax ?? 0 > memory.keyspaceBytes {
+      logger.warning(
+        "maxmemory leaves too little memory for snapshots and clients",
+        metadata: [
+          "recommendedBytes": "\(memory.keyspaceBytes)", "systemBytes": "\(memory.systemBytes)",
+        ])
+    }
+    let node = Node(configuration: configuration, replyBytesMax: memory.replyBytes, usage: usage)
+    let gauges = MemoryGauges(node, usage, metrics)
     let exposure = try ExposurePolicy(settings, logger: logger)
     let host = try node.prepare { try configuration.makeHost(bindPolicy: exposure) }
     self.exposure = exposure
     server = settings.server.map { RESPServer(node, on: host, $0, logger: host.logger) }
     let monitor = NodeMonitor(node, metrics)
     adminEndpoint = settings.adminAddress.map { address in
-      (AdminHTTPServer(on: host) { await monitor.response(for: $0) }, address.host, address.port)
+      let server = AdminHTTPServer(on: host) { path in
+        gauges.update()
+        return await monitor.response(for: path)
+      }
+      return (server, address.host, address.port)
     }
     self.node = node
     self.host = host

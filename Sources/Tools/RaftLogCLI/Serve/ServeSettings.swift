@@ -30,10 +30,12 @@ struct ServeSettings {
   /// Whether the node may listen on the network without TLS or a password.
   var isInsecure = false
   var node = NodeOptions()
+  let memory: MemoryPlan
   /// The address of the admin HTTP server, or `nil` to disable it.
   var adminAddress: (host: String, port: Int)?
 
-  init(_ sources: SettingsReader) throws {
+  init(_ sources: SettingsReader, memory: MemoryPlan) throws {
+    self.memory = memory
     // A node with any cluster setting needs all of them. Otherwise a missing variable would make it
     // bootstrap a separate cluster.
     let isAlone = ["id", "peers", "join", "listen"].allSatisfy { sources[$0] == nil }
@@ -59,6 +61,8 @@ struct ServeSettings {
     }
     adminAddress = try sources.address("metrics")
     node.engine.bytesMax = try sources.size("log-max")
+    let maxmemory = try sources.size("maxmemory") ?? memory.keyspaceBytes
+    node.stateBytesMax = maxmemory > 0 ? maxmemory : nil
     node.snapshots = try Self.snapshotPolicy(sources)
     if sources["scrub-every"] == "off" {
       node.scrubCycle = nil
@@ -93,6 +97,8 @@ struct ServeSettings {
       server.adminPassword = adminPassword
       server.leaderTimeout = leaderTimeout ?? server.leaderTimeout
       server.version = Program.version
+      server.memoryBytesMax = memory.clientBytes
+      server.processStatistics = { memory.sampleProcess() }
       return server
     }
     for name in ["requirepass", "admin-password", "tls-client-ca"]

@@ -1,0 +1,93 @@
+import DequeModule
+import Logging
+import RESPKeyspace
+import RaftLog
+
+/// Enforces `maxmemory` by deciding which writes this node proposes.
+///
+/// A committed entry is always applied in full, so replicas cannot diverge because of their limits.
+/// The decision uses the applied size of the keyspace plus an upper bound on the growth from the
+/// writes in flight. A write that does not fit only because of those writes waits for them. A write
+/// is rejected only after a linearizable read has confirmed that the keyspace is over the limit.
+///
+/// Use this class only on the event loop.
+final class WriteAdmission: @unchecked Sendable {
+  enum Decision {
+    /// Propose the first `count` requests, and pass `reservedBytes` to `release` afterwards.
+    case propose(count: Int, reservedBytes: Int)
+    /// Call `wait`, because writes in flight may use the remaining memory.
+    case wait
+    /// Read the keyspace linearizably and call `synchronize`. If the keyspace is larger than
+    /// `limit`, reject the requests that can add data. Otherwise decide again.
+    case check(limit: Int)
+  }
+
+  private let node: ClusterNode
+  private let logger: Logger
+  /// The applied size of the keyspace. It is `nil` if the node may not have applied earlier writes,
+  /// which is the case at startup and after a write with an unknown outcome.
+  private var usage: KeyspaceUsage?
+  private var reservedBytes = 0
+  private var waiters: Deque<() -> Void> = []
+  private var nextWarningTime = Duration.zero
+
+  /// The highest value of the window, which is otherwise a sixteenth of the limit. The window caps
+  /// `reservedBytes`. Nodes do not see each other's writes in flight, so it bounds their overshoot.
+  private static let windowBytesMax = 64 << 20
+
+  init(_ node: ClusterNode, logger: Logger) { (self.node, self.logger) = (node, logger) }
+
+  /// The growth that may be in flight. It is negative if the keyspace is or may be over `limit`.
+  private func room(below limit: Int) -> Int {
+    usage.map { min(limit - $0.bytes, limit / 16, Self.windowBytesMax) } ?? -1
+  }
+
+  func decide(_ batch: borrowing RequestBatch) -> Decision {
+    guard let limit = node.stateBytesMax else {
+      return .propose(count: batch.requests.count, reservedBytes: 0)
+    }
+    let room = room(below: limit)
+    if reservedBytes + batch.growthBytesMax <= room {
+      reservedBytes += batch.growthBytesMax
+      return .propose(count: batch.requests.count, reservedBytes: batch.growthBytesMax)
+    }
+    // As in Redis, a command is allowed if it starts within the limit, even if it ends beyond it.
+    var (count, growth, hasWrite) = (0, 0, false)
+    for request in batch.requests {
+      if request.canGrow {
+        guard reservedBytes + growth <= room else { break }
+        growth += RequestBatch([request]).growthBytesMax
+      }
+      count += 1
+      hasWrite = hasWrite || request.isWrite
+    }
+    guard hasWrite else { return room < 0 ? .check(limit: limit) : .wait }
+    reservedBytes += growth
+    return .propose(count: count, reservedBytes: growth)
+  }
+
+  /// Calls `body` when it is worth deciding again. Waiters are served in arrival order.
+  func wait(_ body: @escaping () -> Void) { waiters.append(body) }
+
+  /// Ends a reservation, because its write has been applied or has failed.
+  func release(_ bytes: Int, isOutcomeUnknown: Bool) {
+    reservedBytes -= bytes
+    if isOutcomeUnknown { usage = nil }
+    while !waiters.isEmpty, let limit = node.stateBytesMax {
+      let room = room(below: limit)
+      guard room < 0 || reservedBytes <= room else { return }
+      waiters.removeFirst()()
+    }
+  }
+
+  /// Records that a linearizable read has shown `usage` to be up to date.
+  func synchronize(with usage: KeyspaceUsage, at now: Duration) {
+    self.usage = usage
+    guard let limit = node.stateBytesMax else { return }
+    guard usage.bytes > limit, now >= nextWarningTime else { return }
+    nextWarningTime = now + .seconds(60)
+    logger.warning(
+      "rejecting writes that add data, because the keyspace exceeds the lowest maxmemory",
+      metadata: ["usedBytes": "\(usage.bytes)", "limitBytes": "\(limit)"])
+  }
+}

@@ -1,0 +1,58 @@
+import CLogPOSIX
+import RESPServer
+import RaftLogToolSupport
+
+/// Divides the memory that the process may use between the keyspace, its copies and the clients.
+///
+/// The keyspace gets a third. Another third is for the old values that a snapshot keeps while it is
+/// written. Client buffers get a sixth, and the rest covers the reply being built, writes in flight
+/// and fragmentation. `Docs/Guides/Memory.md` documents the same formula.
+struct MemoryPlan {
+  /// The lowest of the limits that apply to the process.
+  let systemBytes: Int
+  /// The memory that remains after the node's fixed needs.
+  private let availableBytes: Int
+
+  /// The memory for the program, the log's caches, peer buffers and cached session replies.
+  private static let fixedBytes = 64 << 20
+
+  /// Reads the limits. Call this before starting threads.
+  init() {
+    let resources = raftlog_get_resources()
+    if resources.address_space_bytes_max != .max { raftlog_use_one_malloc_arena() }
+    // The resource limits also count mappings that are mostly not resident: `RLIMIT_DATA` counts
+    // the thread stacks, and `RLIMIT_AS` counts the code as well.
+    let limits: [(bytes: Int, unusable: Int)] = [
+      (Int(clamping: resources.physical_bytes), 0),
+      (ControlGroup.memoryBytesMax() ?? .max, 0),
+      (Int(clamping: resources.data_bytes_max), 128 << 20),
+      (Int(clamping: resources.address_space_bytes_max), 256 << 20),
+    ]
+    systemBytes = limits.map(\.bytes).min()!
+    availableBytes = max(limits.map { $0.bytes - $0.unusable }.min()! - Self.fixedBytes, 24 << 20)
+  }
+
+  /// The default of `--maxmemory`.
+  var keyspaceBytes: Int { availableBytes / 3 }
+  /// The budget for the requests and replies of all clients. It fits a request of the maximum size.
+  var clientBytes: Int { min(max(availableBytes / 6, 16 << 20), 1 << 30) }
+  /// The budget for building one reply, which takes up to four times as much memory.
+  var replyBytes: Int { min(max(availableBytes / 24, 4 << 20), 64 << 20) }
+
+  func sampleProcess() -> ProcessStatistics {
+    let resources = raftlog_get_resources()
+    #if os(Linux)
+      let name = "Linux"
+    #else
+      let name = "Darwin"
+    #endif
+    // The second field of `statm` is the number of resident pages.
+    let fields = ((try? TextFile.read("/proc/self/statm")) ?? "").split(separator: " ")
+    let pages = fields.dropFirst().first.flatMap { UInt64($0) }
+    let resident = pages.map { $0 * resources.page_bytes } ?? raftlog_peak_resident_bytes()
+    return ProcessStatistics(
+      id: Int(resources.process_id), operatingSystem: name, residentBytes: Int(resident),
+      systemBytes: systemBytes, userSeconds: resources.user_seconds,
+      systemSeconds: resources.system_seconds)
+  }
+}

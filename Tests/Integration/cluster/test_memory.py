@@ -1,0 +1,145 @@
+"""Nodes stay within the memory that their process may use."""
+
+import contextlib
+import resource
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import redis
+
+from harness.cluster import Node
+from harness.resp import Connection, encode
+
+pytestmark = pytest.mark.linux
+
+MIB = 1 << 20
+OOM = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n"
+DATA_LIMIT = (resource.RLIMIT_DATA, 288 * MIB)
+ADDRESS_SPACE_LIMIT = (resource.RLIMIT_AS, 416 * MIB)
+# Both limits leave 96 MiB for the keyspace, its copies and the clients.
+MAXMEMORY = 32 * MIB
+
+
+def start_node(node, limit=DATA_LIMIT):
+    kind, size = limit
+    node.start(preexec_fn=lambda: resource.setrlimit(kind, (size, size)))
+
+
+def start(cluster, limit=DATA_LIMIT, size=3):
+    cluster.nodes = [Node(cluster, id) for id in range(1, size + 1)]
+    for node in cluster:
+        start_node(node, limit)
+    cluster.wait_until_ready()
+
+
+def pipeline(node, commands):
+    with Connection(node.client_port) as client:
+        client.send(b"".join(encode(*command) for command in commands))
+        return [client.read_reply() for _ in commands]
+
+
+def fill(node, command, count):
+    while OOM not in pipeline(node, [command] * count):
+        pass
+
+
+def restart(cluster, limit=DATA_LIMIT):
+    for node in cluster:
+        node.kill()
+        start_node(node, limit)
+    cluster.wait_until_ready()
+    cluster.converge()
+
+
+@pytest.mark.parametrize(
+    "limit",
+    [
+        pytest.param(DATA_LIMIT, id="data"),
+        pytest.param(ADDRESS_SPACE_LIMIT, id="address_space", marks=pytest.mark.extended),
+    ],
+)
+def test_full_cluster_rejects_growth_restarts_and_can_be_trimmed(cluster, limit):
+    start(cluster, limit)
+    assert cluster[1].call("CONFIG", "GET", "maxmemory") == ["maxmemory", str(MAXMEMORY)]
+    command = (b"XADD", b"events", b"*", b"body", bytes(32 << 10))
+    with ThreadPoolExecutor(6) as pool:
+        list(pool.map(lambda node: fill(node, command, 20), cluster.nodes * 2))
+    cluster[1].call("RAFT", "SNAPSHOT")
+    restart(cluster, limit)
+    for node in cluster:
+        with pytest.raises(redis.OutOfMemoryError):
+            node.call("SET", "key", "value")
+        assert node.metric("raftlog_memory_limit_bytes") == MAXMEMORY
+        assert MAXMEMORY < node.metric("raftlog_memory_used_bytes") < MAXMEMORY * 1.2
+
+    def trim_and_write():
+        cluster[1].call("XTRIM", "events", "MAXLEN", 10)
+        assert cluster[2].call("SET", "key", "value") == "OK"
+
+    cluster.retry_on_election(trim_and_write)
+    cluster.stop_and_verify()
+
+
+@pytest.mark.parametrize("value_bytes", [MIB - 1000, 3 * MIB])
+def test_session_replies_do_not_keep_copies_of_a_value(cluster, value_bytes):
+    start(cluster, size=1)
+    cluster[1].call("SET", "value", bytes(value_bytes))
+    commands = []
+    for session in pipeline(cluster[1], [(b"RAFT", b"SESSION")] * 300):
+        prefix = (b"RAFT", b"SESSION", session[1:-2], b"1")
+        commands += [(*prefix, b"SET", b"value", b"x", b"NX", b"GET"), (b"APPEND", b"value", b"y")]
+    assert pipeline(cluster[1], commands)[-1] == b":%d\r\n" % (value_bytes + 300)
+    restart(cluster)
+    assert pipeline(cluster[1], commands[:1])[0].startswith(b"-REPLYDROPPED ")
+    cluster.stop()
+
+
+@pytest.mark.parametrize(
+    "requests",
+    [
+        b"GET large\r\n" * 50,
+        b"MGET large large large large\r\n" * 10,
+        b"APPEND large x\r\nGET large\r\n" * 10,
+        b"APPEND large x\r\nGET large\r\nGET large\r\nGET large\r\n",
+        b"XREAD BLOCK 0 STREAMS stream 0\r\n" * 10,
+    ],
+    ids=["get", "mget", "append_get", "deferred", "blocked"],
+)
+def test_many_clients_that_do_not_read_cannot_exhaust_memory(cluster, requests):
+    start(cluster, size=1)
+    node = cluster[1]
+    node.call("SET", "large", bytes(3 * MIB))
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Connection(node.client_port)) for _ in range(150)]
+        for client in clients:
+            client.try_send(requests)
+        if b"BLOCK" in requests:
+            cluster.wait_until(
+                lambda: "blocked_clients:150" in node.call("INFO"), "all readers are blocked"
+            )
+            node.call("XADD", "stream", "*", "field", bytes(3 * MIB))
+        for _ in range(20):
+            assert node.call("SET", "key", "value") == "OK"
+    cluster.wait_until(lambda: node.try_call("GET", "large"), "large reads work again")
+    cluster.stop()
+
+
+def test_lowest_maxmemory_of_the_voters_applies(cluster):
+    cluster.nodes = [Node(cluster, id) for id in (1, 2, 3)]
+    for node, limit in zip(cluster, ("0", "1GiB", "1MiB")):
+        node.start("--maxmemory", limit)
+
+    def wait_for_limits(*limits):
+        cluster.wait_until(
+            lambda: tuple(n.metric("raftlog_memory_limit_bytes") for n in cluster) == limits,
+            f"the limits are {limits}",
+        )
+
+    wait_for_limits(MIB, MIB, MIB)
+    fill(cluster[1], (b"APPEND", b"key", bytes(100_000)), 5)
+    assert "lowest maxmemory" in cluster[1].stderr
+    cluster[3].stop()
+    cluster[3].start("--maxmemory", "2MiB")
+    wait_for_limits(2 * MIB, 2 * MIB, 2 * MIB)
+    cluster.wait_until(lambda: cluster[1].try_call("SET", "a", "b"), "writes resume")
+    cluster.stop_and_verify()

@@ -1,0 +1,137 @@
+import LogBuffers
+import LogFormat
+import RESPCodec
+import RESPKeyspace
+import RaftSessions
+import Testing
+
+/// Tests the memory accounting of the keyspace, and the bounds on replies and snapshot records.
+@Suite struct MemoryTests {
+  private func command(_ line: String, valueBytes: Int? = nil) -> Request {
+    .command(Shell.arguments(line) + (valueBytes.map { [[UInt8](repeating: 7, count: $0)] } ?? []))
+  }
+
+  @discardableResult
+  private func run(_ requests: [Request], on keyspace: inout Keyspace) throws -> [Reply] {
+    try keyspace.apply(Transaction(time: 1, requests: requests)).map(\.reply)
+  }
+
+  private func records(of keyspace: Keyspace) -> [Bytes] {
+    var records: [Bytes] = []
+    keyspace.encode { records.append($0) }
+    return records
+  }
+
+  private func restoredCopy(of keyspace: Keyspace) throws -> Keyspace {
+    var copy = Keyspace()
+    for record in records(of: keyspace) { try copy.restoreRecord(record.span) }
+    return copy
+  }
+
+  @Test func usedBytesDependOnlyOnTheContents() throws {
+    var (shell, random) = (Shell(), SplitMix64(seed: 1))
+    for i in 0..<2000 {
+      let (key, value) = (random.next() % 6, String(repeating: "v", count: 1 + i % 9))
+      let lines = [
+        "SET \(key) \(value)", "APPEND \(key) \(value)", "INCR \(key)", "DEL \(key)",
+        "MSET \(key) 1 \(key) 22", "XADD \(key) * f \(value)", "XADD s * f \(value)",
+        "XADD s MAXLEN 300 * a b c d", "XTRIM \(key) MAXLEN 1",
+      ]
+      _ = shell.run(lines[Int(random.next() % UInt64(lines.count))])
+    }
+    #expect(shell.keyspace.usedBytes > 300 * 200)
+    #expect(try restoredCopy(of: shell.keyspace).usedBytes == shell.keyspace.usedBytes)
+    _ = shell.run("DEL 0 1 2 3 4 5 s")
+    #expect(shell.keyspace.usedBytes == 0)
+  }
+
+  @Test func canGrowMatchesTheDenyoomFlag() throws {
+    let lines = [
+      "set k v", "getset k v", "setnx k v", "mset k v", "del k", "unlink k", "incr k", "decr k",
+      "incrby k 1", "decrby k 1", "append k v", "flushall", "flushdb", "xadd k * f v",
+      "xtrim k MAXLEN 0",
+    ]
+    for signature in CommandSignature.all where signature.flags.contains("write") {
+      let line = try #require(lines.first { ($0 + " ").hasPrefix(signature.name + " ") })
+      #expect(command(line).canGrow == signature.flags.contains("denyoom"), "\(line)")
+      #expect(command("RAFT SESSION 1 1 " + line).canGrow == command(line).canGrow, "\(line)")
+    }
+  }
+
+  /// A replica that restored a snapshot drops the same replies as one that applied every entry.
+  @Test func sessionRepliesAreBoundedAndNeverExecutedTwice() throws {
+    let (count, valueBytes) = (40, 1_000_000)
+    var keyspace = Keyspace()
+    try run([command("SET k", valueBytes: valueBytes)], on: &keyspace)
+    var replica = keyspace
+    let requests = (1...count).map { command("RAFT SESSION \($0) 1 SET k x NX GET") }
+    for (i, request) in requests.enumerated() {
+      try run([command("RAFT SESSION"), request], on: &keyspace)
+      try run([command("RAFT SESSION"), request], on: &replica)
+      if i == 25 { replica = try restoredCopy(of: replica) }
+    }
+    #expect(records(of: keyspace) == records(of: replica))
+    #expect(records(of: keyspace).reduce(0) { $0 + $1.count } < 18 << 20)
+    try run([command("DEL k")], on: &keyspace)
+    let replies = try run(requests, on: &keyspace)
+    #expect(Shell.text(replies[0]).hasPrefix("-REPLYDROPPED request 1 was executed"))
+    #expect(replies[count - 1].estimatedSize > valueBytes)
+    #expect(keyspace.count == 0, "a second execution would have set the key")
+  }
+
+  @Test func oversizedReplyInAnOldSnapshotIsDropped() throws {
+    let reply = Array("$2000000\r\n".utf8) + [UInt8](repeating: 7, count: 2_000_000) + [13, 10]
+    var record = ByteWriter(capacity: reply.count + 64)
+    record.u8(2)
+    // The last session ID and the clock, then the session's ID, sequence number and last use.
+    for value in [1, 2, 1, 5, 2] as [UInt64] { record.u64(value) }
+    record.u8(1)
+    record.u32(UInt32(reply.count))
+    record.bytes(reply.rawSpan)
+    var shell = Shell()
+    try shell.keyspace.restoreRecord(record.span)
+    #expect(shell.run("RAFT SESSION 1 5 INCR n").hasPrefix("-REPLYDROPPED"))
+    #expect(shell.run("RAFT SESSION 1 6 INCR n") == ":1")
+  }
+
+  @Test(arguments: ["GET k", "MGET k", "SET k x NX GET"])
+  func repliesOfATransactionKeepFewCopiesOfAValue(_ read: String) throws {
+    var (keyspace, replica) = (Keyspace(replyBytesMax: 100_000), Keyspace())
+    let requests =
+      [command("SET k", valueBytes: 30_000)]
+      + (0..<100).flatMap { _ in [command(read), command("APPEND k y")] }
+    let replies = try run(requests, on: &keyspace)
+    #expect(replies.count { $0.estimatedSize > 30_000 } == 4)
+    #expect(replies.last == .integer(30_100))
+    try run(requests, on: &replica)
+    #expect(records(of: keyspace) == records(of: replica))
+  }
+
+  @Test func detachedRepliesRetainOnlyTheValuesThatTheyRead() throws {
+    var keyspace = Keyspace()
+    let requests =
+      [command("SET a", valueBytes: 50_000), command("SET b", valueBytes: 50_000)]
+      + ["GET a", "MGET a a c", "STRLEN b", "DBSIZE", "XRANGE s - +"].map { command($0) }
+    let pending = try keyspace.apply(Transaction(time: 1, requests: requests))
+    let detached = pending.map(\.detached)
+    #expect(detached.map(\.reply) == pending.map(\.reply))
+    #expect((50_000..<52_000).contains(PendingReply.retainedBytes(of: detached)))
+    for case .deferred(_, let subset) in detached { #expect(subset.usedBytes < 51_000) }
+  }
+
+  @Test func largeValuesAreSplitAcrossSnapshotRecords() throws {
+    var keyspace = Keyspace()
+    for line in Array(repeating: "APPEND k", count: 3) + Array(repeating: "XADD s * f", count: 3) {
+      try run([command(line, valueBytes: 3 << 20), command("APPEND k y")], on: &keyspace)
+    }
+    var summary = KeyspaceSummary()
+    for record in records(of: keyspace) {
+      #expect(record.count < 5 << 20)
+      try summary.add(record)
+    }
+    #expect(summary.keyCount == 2)
+    let reads = [command("GET k"), command("XRANGE s - +")]
+    let isEqual = try restoredCopy(of: keyspace).replies(to: reads) == keyspace.replies(to: reads)
+    #expect(isEqual)
+  }
+}

@@ -1,0 +1,130 @@
+import LogFormat
+import Logging
+import NIOCore
+import NIOEmbedded
+import RESPKeyspace
+import RESPServer
+import RaftLog
+import RaftLogTesting
+import Testing
+
+/// Tests `maxmemory` and the memory budget of the clients on a simulated cluster.
+@Suite final class MemoryLimitTests {
+  private static let limit = 20_000
+  private static let oom = "-OOM command not allowed when used memory > 'maxmemory'.\r\n"
+  private static let value = String(repeating: "v", count: 1000)
+
+  private let cluster: TestCluster<ReplicatedStateMachine<KeyspaceMachine>>
+  private var services: [NodeID: ClientService] = [:]
+  private var options = ServerOptions(host: "", port: 0)
+
+  /// Node 3 has the lowest limit, and node 1 has none.
+  init() throws {
+    cluster = try TestCluster {
+      var configuration = $0
+      configuration.requestTimeout = .zero
+      configuration.options.stateBytesMax = [2: 1 << 30, 3: Self.limit][configuration.id]
+      return ReplicatedStateMachine(configuration: configuration)
+    }
+    _ = try cluster.leader()
+  }
+
+  private func send(_ text: String, to node: NodeID) throws -> EmbeddedChannel {
+    let service =
+      services[node]
+      ?? ClientService(
+        cluster[node], on: cluster.host(of: node), options,
+        logger: Logger(label: "silent") { _ in SwiftLogNoOpLogHandler() })
+    services[node] = service
+    let channel = EmbeddedChannel()
+    try channel.pipeline.syncOperations.addHandler(service.makeHandler())
+    try channel.connect(to: SocketAddress(unixDomainSocketPath: "client")).wait()
+    try channel.writeInbound(ByteBuffer(string: text))
+    return channel
+  }
+
+  private func replies(_ channel: EmbeddedChannel) throws -> String {
+    var text = ""
+    while let chunk = try channel.readOutbound(as: ByteBuffer.self) {
+      text += String(buffer: chunk)
+    }
+    return text
+  }
+
+  private func call(_ lines: String..., on node: NodeID = 1) throws -> String {
+    let channel = try send(lines.map { $0 + "\r\n" }.joined(), to: node)
+    cluster.advance(by: .seconds(2))
+    return try replies(channel)
+  }
+
+  private func fill(through node: NodeID = 1) throws -> String {
+    try call((10..<50).map { "SET k\($0) \(Self.value)" }.joined(separator: "\r\n"), on: node)
+  }
+
+  /// Each key counts as 1,211 bytes, so the seventeenth is the last that starts within the limit.
+  @Test(arguments: [1, 2, 3] as [NodeID])
+  func pipelineStopsAtTheLowestLimitOfAVoter(_ node: NodeID) throws {
+    let expected = String(repeating: "+OK\r\n", count: 17) + String(repeating: Self.oom, count: 23)
+    #expect(try fill(through: node) == expected)
+    for node in cluster.nodes {
+      #expect(try call("INCR n", "DBSIZE", on: node) == Self.oom + ":17\r\n")
+    }
+  }
+
+  @Test func concurrentConnectionsDoNotOvershoot() throws {
+    let clients = try (10..<90).map { try send("SET k\($0) \(Self.value)\r\n", to: 1) }
+    cluster.advance(by: .seconds(2))
+    let results = try clients.map(replies)
+    #expect(results.count { $0 == "+OK\r\n" } == 17 && results.count { $0 == Self.oom } == 63)
+  }
+
+  @Test func readsAndDeletionsWorkAndWritesResume() throws {
+    _ = try fill()
+    #expect(
+      try call("SET a 1", "STRLEN k10", "DEL k10", "SET a 1", "GET a")
+        == Self.oom + ":1000\r\n:1\r\n+OK\r\n$1\r\n1\r\n")
+    _ = try fill()
+    #expect(
+      try call("MULTI", "DEL k11", "SET a 2", "EXEC", "EXISTS k11")
+        == "+OK\r\n+QUEUED\r\n+QUEUED\r\n-EXECABORT Transaction discarded because of: "
+        + Self.oom.dropFirst() + ":1\r\n")
+    #expect(try call("MULTI", "FLUSHALL", "EXEC", "INCR n").hasSuffix("*1\r\n+OK\r\n:1\r\n"))
+  }
+
+  @Test func retryOfAnExecutedRequestIsNotRejected() throws {
+    #expect(try call("RAFT SESSION", "RAFT SESSION 1 1 INCR n") == ":1\r\n:1\r\n")
+    _ = try fill()
+    #expect(
+      try call("RAFT SESSION 1 1 INCR n", "RAFT SESSION 1 2 INCR n", "RAFT SESSION 1 2 DEL n")
+        == ":1\r\n" + Self.oom + ":1\r\n")
+  }
+
+  @Test func restartedNodeRejectsWritesWhileItReplaysItsLog() throws {
+    _ = try fill()
+    cluster.kill(3)
+    try cluster.restart(3)
+    #expect(try call("SET a 1", on: 3) == Self.oom)
+  }
+
+  @Test func configGetReportsTheLimitOfTheNode() throws {
+    #expect(try call("CONFIG GET maxmemory", on: 3).hasSuffix("\r\n20000\r\n"))
+    #expect(try call("CONFIG GET maxmemory", on: 1).hasSuffix("\r\n0\r\n"))
+  }
+
+  /// The budget has room for three replies. Without the reservation, the lane would encode all
+  /// twenty before the event loop could disconnect anyone.
+  @Test func largeReadsWaitForTheClientBudget() throws {
+    options.memoryBytesMax = 100_000
+    #expect(try call("SET k " + String(repeating: "v", count: 30_000)) == "+OK\r\n")
+    let clients = try (0..<20).map { _ in try send("GET k\r\n", to: 1) }
+    var (sizes, rounds) = (clients.map { _ in 0 }, 0)
+    for _ in 0..<1000 {
+      cluster.advance(by: .milliseconds(1))
+      let received = try clients.map { try replies($0).utf8.count }
+      if received.contains(where: { $0 > 0 }) { rounds += 1 }
+      sizes = zip(sizes, received).map(+)
+    }
+    #expect(sizes.allSatisfy { $0 == 30_010 } && rounds > 3)
+    #expect(try call("MGET k k k k").hasPrefix("-ERR reply of about"))
+  }
+}
