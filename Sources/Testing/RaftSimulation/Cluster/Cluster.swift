@@ -126,7 +126,7 @@ final class Cluster {
     let diskBeforeRecovery = member.disk.state
     do {
       let opened = try NodeOpener.open(
-        member.id, member.disk, group: group, options: plan.options(of: member.id),
+        member.id, member.disk, group: group, options: plan.bootOptions(of: member.id, &random),
         seed: random.next(), reporter: .silent)
       if member.incarnation != opened.incarnation { member.termSeenByPeers = 0 }
       member.incarnation = opened.incarnation

@@ -156,6 +156,15 @@ package struct ClusterPlan: Sendable {
     return options
   }
 
+  /// Returns the options for one boot. If the election options are mixed, each boot has its own
+  /// election timeout, which must not invalidate the leases that earlier boots have granted.
+  func bootOptions(of id: NodeID, _ random: inout SplitMix64) -> NodeOptions {
+    var options = options(of: id)
+    guard electionOptionBits != nil else { return options }
+    options.raft.electionTimeout = .milliseconds([60, 150, 400][Int(random.next() % 3)])
+    return options
+  }
+
   private static func randomSnapshotPolicy(_ random: inout SplitMix64) -> SnapshotPolicy {
     var policy = SnapshotPolicy()
     policy.logBytes = [nil, 10_000, 100_000][Int(random.next() % 3)]
@@ -193,7 +202,7 @@ package struct ClusterPlan: Sendable {
       "\(nodes) nodes, \(standbyNodes) standby; per 1000 messages: \(lossesPerThousand) lost, "
       + "\(duplicatesPerThousand) duplicated, \(corruptionsPerThousand) corrupted; "
       + "delays up to \(delayMax) us; clock rates \(clockRates); "
-      + "\(electionOptionBits == nil ? "" : "mixed pre-vote and check-quorum settings; ")"
+      + "\(electionOptionBits == nil ? "" : "mixed timeouts, pre-vote and check-quorum; ")"
       + "\(interruptsRecovery ? "crashes during recovery; " : "")"
       + "\(quorumDamageStep == nil ? "" : "damage to a quorum; ")"
       + "\(retention == nil ? "" : "retained entries; ")"
