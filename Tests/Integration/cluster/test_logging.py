@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import re
+import resource
 import socket
 import subprocess
 from pathlib import Path
@@ -107,6 +108,13 @@ def test_fatal_error_is_one_json_object_whatever_its_text():
     result = raftlog("serve", "--data", path, "--log-format", "json", status=None)
     (record,) = map(json.loads, result.stderr.splitlines())
     assert result.status != Exit.OK and record["message"] == "exiting" and path in record["error"]
+
+
+@pytest.mark.linux
+def test_fatal_error_is_written_when_no_thread_can_start(node):
+    node.start(preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_NPROC, (1, 1)))
+    assert node.wait() == Exit.IO_ERROR
+    assert "cannot start a thread" in node.stderr
 
 
 def test_level_omits_less_severe_messages(node):

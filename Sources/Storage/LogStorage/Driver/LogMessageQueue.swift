@@ -111,12 +111,14 @@ package final class LogMessageQueue: Sendable {
   /// until `timeout` expires. The time for which the handler has already been blocked counts.
   package func flushBlocking(timeout: Duration = .seconds(2)) {
     let deadline = (state.withLock { $0.writeStart } ?? monotonicNow()) + timeout
-    while !requestFlush(), monotonicNow() < deadline { BlockingThread.sleep(for: .milliseconds(1)) }
+    while !requestFlush(mayBlock: true), monotonicNow() < deadline {
+      BlockingThread.sleep(for: .milliseconds(1))
+    }
   }
 
   /// Like `flushBlocking`, but suspends instead of blocking. Cancellation has no effect.
   package func flush() async {
-    if requestFlush() { return }
+    if requestFlush(mayBlock: false) { return }
     await withCheckedContinuation { continuation in
       DispatchQueue(label: "raftlog.messages").async { [self] in
         flushBlocking()
@@ -126,13 +128,13 @@ package final class LogMessageQueue: Sendable {
   }
 
   /// Ends the rate limits' interval, and returns true if everything has been written.
-  private func requestFlush() -> Bool {
+  private func requestFlush(mayBlock: Bool) -> Bool {
     let isIdle = state.withLock { state in
       state.intervalEnd = .zero
       return !state.hasThread && state.lines.isEmpty && state.droppedCount == 0
         && !state.limiter.hasSuppressedLines
     }
-    if !isIdle { wakeThread() }
+    if !isIdle { wakeThread(mayBlock: mayBlock) }
     return isIdle
   }
 
@@ -186,16 +188,18 @@ package final class LogMessageQueue: Sendable {
     }
   }
 
-  private func wakeThread() {
+  /// If no thread can be created, a caller that may block writes the messages itself, because they
+  /// probably explain why the process is failing. Otherwise the next call tries again.
+  private func wakeThread(mayBlock: Bool = false) {
     if state.withLock({ exchange(&$0.hasThread, with: true) }) { return parker.wake() }
-    // If no thread can be created, the next message or flush tries again.
-    if !BlockingThread.start({ [self] in run() }) { state.withLock { $0.hasThread = false } }
+    if BlockingThread.start({ [self] in run(mayWait: true) }) { return }
+    if mayBlock { run(mayWait: false) } else { state.withLock { $0.hasThread = false } }
   }
 
-  private func run() {
+  private func run(mayWait: Bool) {
     while true {
       let now = monotonicNow()
-      switch state.withLock({ nextStep(&$0, at: now) }) {
+      switch state.withLock({ nextStep(&$0, at: now, mayWait: mayWait) }) {
       case .write(var line):
         if now - line.time > Self.delayMax {
           let delay: Logger.Metadata = ["delayed": "\((now - line.time).components.seconds)s"]
@@ -208,7 +212,7 @@ package final class LogMessageQueue: Sendable {
     }
   }
 
-  private func nextStep(_ state: inout State, at now: Duration) -> Step {
+  private func nextStep(_ state: inout State, at now: Duration, mayWait: Bool) -> Step {
     endIntervalIfDue(&state, at: now)
     state.writeStart = now
     if let line = state.lines.popFirst() {
@@ -217,7 +221,7 @@ package final class LogMessageQueue: Sendable {
     }
     if let report = takeDropReport(&state, at: now) { return .write(report) }
     state.writeStart = nil
-    if state.limiter.hasSuppressedLines { return .wait(state.intervalEnd - now) }
+    if mayWait, state.limiter.hasSuppressedLines { return .wait(state.intervalEnd - now) }
     state.hasThread = false
     return .exit
   }
