@@ -43,6 +43,7 @@ def test_leader_warns_about_rollback_within_a_boot(cluster, follower):
     write(cluster)
     restore(follower, backup)
     write(cluster)
+    cluster.wait_until(lambda: "follower lost" in leader.stderr, "the leader warns")
     assert leader.stderr.count("follower lost acknowledged entries") == 1
     assert "raftlog members replace" in leader.stderr
     assert leader.metric("raftlog_follower_losses_total") == 1

@@ -103,10 +103,10 @@ def test_scrub_restores_deleted_metadata_and_discards_corrupt_fallback(cluster):
     flip_bits(node.log.path / "snapshot-0-0", 20)
 
     assert node.call("RAFT", "SCRUB")[1] == 6
+    cluster.stop_and_verify()
     for name in [*metadata, "snapshot-0-0"]:
         assert len(logged(node, "corrupt file detected", f"file={name}")) == 1
         assert len(logged(node, "corrupt file repaired", f"file={name}")) == 1
-    cluster.stop_and_verify()
 
 
 def test_scrub_redirects_writes_to_file_replaced_by_identical_copy(cluster):

@@ -222,8 +222,8 @@ def test_follower_recovers_unless_it_lost_its_hard_state(cluster, keys, case, rn
     else:
         assert node.wait() in (Exit.CORRUPT, Exit.FILE_MISSING)
         assert "raftlog members replace" in node.stderr[start:]
-    unreported = [name for name in expected_in_log(case, names) if name not in node.stderr[start:]]
-    assert not unreported
+    for name in expected_in_log(case, names):
+        cluster.wait_until(lambda n=name: n in node.stderr[start:], f"{name} is reported")
 
 
 @cases(sample=6)
