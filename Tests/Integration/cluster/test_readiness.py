@@ -35,7 +35,9 @@ def assert_not_ready(node, reason):
     assert (status["ready"], status["reason"]) == ("no", reason)
     page = json.loads(node.get("/status")[1])
     assert (page["isReady"], page["reason"]) == (False, reason)
-    table = raftlog("status", "--at", node.client_address, status=Exit.IO_ERROR).stdout
+    # The command also contacts the leader if the node knows one.
+    failures = (Exit.RECOVERABLE, Exit.IO_ERROR)
+    table = raftlog("status", "--at", node.client_address, status=failures).stdout
     assert f"node {node.id} is not ready ({reason})" in table
 
 
@@ -98,6 +100,7 @@ def test_removed_node_says_so_and_does_not_wait_for_a_leader(cluster, is_down):
     cluster.stop()
 
 
+@pytest.mark.extended
 def test_status_reports_a_killed_follower_of_an_idle_cluster(cluster):
     follower = cluster.start().follower()
     follower.kill()
