@@ -27,14 +27,11 @@ x-node: &node
     driver: json-file
     options: {max-size: 10m}
   healthcheck:
-    # The image has no HTTP client, so Bash requests /readyz.
-    test:
-      - CMD
-      - bash
-      - -c
-      - >-
-        exec 3<>/dev/tcp/127.0.0.1/7080 && printf 'GET /readyz HTTP/1.0\r\n\r\n' >&3 &&
-        grep -q '^HTTP/1.. 200' <&3
+    # The image has no HTTP client, so Bash requests /readyz. Podman 4.3 would split the arguments
+    # of a list at spaces, and the check would always pass.
+    test: >-
+      bash -c "exec 3<>/dev/tcp/127.0.0.1/7080 && printf 'GET /readyz HTTP/1.0\r\n\r\n' >&3 &&
+      grep -q '^HTTP/1.. 200' <&3"
     interval: 5s
     timeout: 3s
     start_period: 1m

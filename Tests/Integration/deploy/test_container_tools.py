@@ -40,7 +40,7 @@ def test_compose_accepts_the_file():
     for name, service in json.loads(result.stdout)["services"].items():
         expected = {key: str(value) for key, value in plain[name]["environment"].items()}
         assert service["environment"] == passwords | expected
-        assert service["healthcheck"]["test"] == plain[name]["healthcheck"]["test"]
+        assert service["healthcheck"]["test"] == ["CMD-SHELL", plain[name]["healthcheck"]["test"]]
 
 
 @pytest.fixture

@@ -45,7 +45,7 @@ def test_compose_services_form_a_cluster(network):
         deployment.start(node, command, env | service["environment"], mounts, hosts)
 
     def is_healthy(name):
-        command = services[name]["healthcheck"]["test"][1:]
+        command = ["sh", "-c", services[name]["healthcheck"]["test"]]
         return run(*command, preexec_fn=hosts[name].enter, status=None).status == 0
 
     network.wait_until(lambda: all(map(is_healthy, services)), "all health checks pass")
@@ -183,9 +183,9 @@ def test_pods_load_a_renewed_certificate(pods, network):
     assert deployment.make_secrets("Kubernetes") == pods.passwords
     pods.update_secret()
     renewed = Path("secrets/tls/tls.crt").read_text()
-    for node in network:
-        address = (node.host, node.client_port)
-        network.wait_until(
-            lambda: ssl.get_server_certificate(address) == renewed, f"{node} has the certificate"
-        )
+    addresses = [(node.host, node.client_port) for node in network]
+    network.wait_until(
+        lambda: set(map(ssl.get_server_certificate, addresses)) == {renewed},
+        "all nodes present the new certificate",
+    )
     assert read(network, network[2]) == "value"
