@@ -85,6 +85,8 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     state.entries.values.reduce(0) { $0 + state.inodes[$1].content.count }
   }
 
+  package var freeBytes: UInt64 { capacity.map { UInt64(clamping: $0 - usedBytes) } ?? .max }
+
   private func beginMutation(
     _ operation: StorageError.Operation, _ name: String
   ) throws(StorageError) {

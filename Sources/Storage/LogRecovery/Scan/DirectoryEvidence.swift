@@ -174,6 +174,7 @@ extension DirectoryEvidence {
     package static let lock = "LOCK"
     package static let quarantine = "quarantine"
     package static let reserve = "reserve"
+    package static let headroom = "headroom"
     /// The file that stores a node's state during cluster bootstrap.
     package static let bootstrap = "forming"
     package static let bootstrapTemporary = "forming.tmp"
@@ -191,11 +192,11 @@ extension DirectoryEvidence {
     /// Returns whether the log can run without creating the file `name`. If so, a directory or
     /// symbolic link with that name does not prevent the log from opening.
     static func isOptional(_ name: String) -> Bool {
-      name == reserve || isPreallocated(name) || isTemporarySegment(name)
+      name == reserve || name == headroom || isPreallocated(name) || isTemporarySegment(name)
     }
     package static func isAuxiliaryFile(_ name: String) -> Bool {
       name == lock || name == reserve || name == bootstrap || ManifestHeader.names.contains(name)
-        || VoteFile.names.contains(name) || name == WatermarkRecord.fileName
+        || VoteFile.names.contains(name) || name == WatermarkRecord.fileName || name == headroom
     }
     /// Returns whether `name` is a subdirectory that is allowed in a new or existing log directory.
     static func isExpectedDirectory(_ name: String) -> Bool {

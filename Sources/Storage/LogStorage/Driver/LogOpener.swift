@@ -168,10 +168,11 @@ package enum LogOpener {
     }
   }
 
-  /// Deletes the reserve to free space for recovery, and returns whether that succeeded.
+  /// Deletes the reserve and the headroom for recovery, and returns whether that freed space.
   private static func releaseReserve(_ directory: any StorageDirectory) -> Bool {
+    let names = [DirectoryEvidence.FileNames.reserve, DirectoryEvidence.FileNames.headroom]
+    guard names.count(where: { (try? directory.remove($0)) != nil }) > 0 else { return false }
     do {
-      try directory.remove(DirectoryEvidence.FileNames.reserve)
       // Sync the directory. A journaling file system might not reuse the freed blocks until the
       // deletion is durable.
       try directory.sync(nil)

@@ -20,6 +20,8 @@ indirect enum BackgroundWork {
   case deleteSegments([SegmentName])
   /// Creates the reserve file.
   case createReserve
+  /// Creates the headroom file.
+  case createHeadroom
   /// Updates the watermark file.
   case watermark
   /// Moves a corrupt segment to the quarantine directory after it has been replaced.

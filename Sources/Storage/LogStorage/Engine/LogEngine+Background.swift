@@ -22,7 +22,10 @@ extension LogEngine {
       // These steps sync the file, so that it is complete before the manifest refers to it.
       return BackgroundTask(work: .writeReplacement(segment.record.uid), steps: segment.writeSteps)
     }
-    return shouldCreateReserve ? reserve.creationTask : nil
+    if shouldCreateReserve { return reserve.creationTask }
+    guard headroom.needsCreation, !isClosing else { return nil }
+    let allowance = remainingQuota
+    return headroom.nextTask(allowance: allowance)
   }
 
   // MARK: Preallocation
@@ -105,10 +108,12 @@ extension LogEngine {
       cleaner.didDelete(segments: names)
       manifestWriter.recordDeletion(of: names)
       reserve.resume()
+      headroom.resume()
       allocator.resume()
       sealer.resume()
     case .createReserve:
       reserve.didCreate()
+    case .createHeadroom: break
     case .watermark: watermarkWriter.didWrite(now: now)
     case .quarantine(let name):
       cleaner.didQuarantine()
@@ -148,6 +153,9 @@ extension LogEngine {
     case .createReserve:
       cleaner.delete(temporaryFile: SpaceReserve.fileName)
       reserve.didFailToCreate()
+    case .createHeadroom:
+      cleaner.delete(temporaryFile: Headroom.fileName)
+      headroom.didFailToCreate()
     case .seal:
       sealer.didRunOutOfSpace()
     case .writeReplacement(let uid): discardReplacement(uid)
@@ -173,6 +181,7 @@ extension LogEngine {
       allocator.didFailToPreallocate()
     case .createReserve:
       reserve.didFailToCreate()
+    case .createHeadroom: headroom.didFailToCreate()
     case .deleteSegments(let names):
       cleaner.didFailToDelete(segments: names, at: failure.step)
     case .deleteTemporaryFiles(let names):

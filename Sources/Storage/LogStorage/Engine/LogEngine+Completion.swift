@@ -39,6 +39,7 @@ extension LogEngine {
       commitManifest(update)
       syncCount += 1
       endActiveSegment()
+      if appender.isEnding { dropCompactedSegments() }
       activate(record)
     case .truncateSegments(let record, let update, let index, let ticket):
       _ = queue.removeFirst()

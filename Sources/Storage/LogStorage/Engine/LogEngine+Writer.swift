@@ -21,7 +21,8 @@ extension LogEngine {
     if hardStateStore.needsRewrite { return rewriteVotesJob() }
     // Check the sync deadline before the queue, which may never drain under sustained load.
     if let syncDeadline, now >= syncDeadline { return syncJob(ticket: nil) }
-    if appender.isCorrupt, let job = rollCorruptSegmentJob() { return job }
+    if needsSpaceRelease { startSpaceRelease() }
+    if appender.isCorrupt || appender.isEnding, let job = earlyRollJob() { return job }
     while let item = queue.first {
       if let job = job(for: item) { return job }
       // No job was started. If the request is still queued, it must wait for other work, such as
@@ -216,11 +217,12 @@ extension LogEngine {
     return start(.roll(record, update), steps)
   }
 
-  /// Ends a corrupt active segment and activates the preallocated segment.
+  /// Ends an active segment that is corrupt or is needed for its space, and activates the
+  /// preallocated segment.
   ///
   /// If no preallocated segment is ready, this method requests one and returns `nil`. In the
-  /// meantime, appends continue in the corrupt segment instead of blocking.
-  private mutating func rollCorruptSegmentJob() -> DiskJob? {
+  /// meantime, appends continue in the active segment instead of blocking.
+  private mutating func earlyRollJob() -> DiskJob? {
     guard allocator.preallocated != nil else {
       requestPreallocation()
       return nil

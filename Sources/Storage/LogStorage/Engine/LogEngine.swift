@@ -56,6 +56,8 @@ package struct LogEngine: ~Copyable {
   var sealer = SegmentSealer()
   var cleaner = FileCleaner()
   var reserve: SpaceReserve
+  var headroom = Headroom()
+  var needsSpaceRelease = false
   var watermarkWriter: WatermarkWriter
 
   // Accepted requests.
@@ -157,7 +159,7 @@ package struct LogEngine: ~Copyable {
   package var diskBytes: Int {
     manifest.segments.reduce(0) { $0 + ($1.seal?.size ?? $1.capacity) }
       + (allocator.preallocated?.bytes ?? 0) + manifestWriter.diskBytes + 2 * Layout.voteFile
-      + (reserve.exists || background.isCreatingReserve ? reserve.bytes : 0)
+      + (reserve.exists || background.isCreatingReserve ? reserve.bytes : 0) + headroom.bytes
   }
 
   /// Returns the total size of the segments that contain the entries after `index`. The used part

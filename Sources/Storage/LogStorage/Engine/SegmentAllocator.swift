@@ -33,6 +33,8 @@ struct SegmentAllocator: ~Copyable {
   private var nextSegmentBytes: Int
   private let initialSegmentBytes: Int
   private let segmentBytesMax: Int
+  /// A further limit that follows the capacity of the disk.
+  private var bytesLimit = Int.max
   private var lastSequence: UInt64
   private var random: SplitMix64
 
@@ -80,6 +82,12 @@ struct SegmentAllocator: ~Copyable {
 
   /// Resets the size of the next segment to `initialSegmentBytes`.
   mutating func resetGrowth() { nextSegmentBytes = initialSegmentBytes }
+
+  /// Limits the size of later segments, but not to less than `initialSegmentBytes`.
+  mutating func limit(toBytes bytes: Int) {
+    bytesLimit = max(bytes / Layout.page * Layout.page, initialSegmentBytes)
+    nextSegmentBytes = min(nextSegmentBytes, bytesLimit)
+  }
 
   // MARK: Preallocation
 
@@ -148,7 +156,7 @@ struct SegmentAllocator: ~Copyable {
   /// Records that the preallocated file has become the active segment.
   mutating func didActivate() {
     state = .idle
-    nextSegmentBytes = min(segmentBytesMax, nextSegmentBytes * 4)
+    nextSegmentBytes = min(segmentBytesMax, bytesLimit, nextSegmentBytes * 4)
   }
 
   // MARK: Numbering

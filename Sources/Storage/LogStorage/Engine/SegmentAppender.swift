@@ -60,6 +60,8 @@ struct SegmentAppender {
   /// Whether the segment is known to be corrupt. If so, the log rolls as soon as another segment is
   /// ready.
   private(set) var isCorrupt = false
+  /// Whether the log rolls as soon as another segment is ready, in order to free space.
+  var isEnding = false
 
   init(_ active: ActiveSegment, group: UID) {
     record = active.record

@@ -78,7 +78,7 @@ extension Inspection {
     case names.lock:
       let note = isLive ? "held by a writer" : "not held"
       return AuxiliaryFile(kind: .lock, name: file.name, bytes: file.size, note: note)
-    case names.reserve:
+    case names.reserve, names.headroom:
       return AuxiliaryFile(
         kind: .reserve, name: file.name, bytes: file.size, note: "freed on a full disk")
     default: return nil

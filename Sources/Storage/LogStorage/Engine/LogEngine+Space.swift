@@ -1,0 +1,43 @@
+import LogFormat
+
+// Lets a cluster node control how much space the log occupies beyond its entries.
+extension LogEngine {
+  /// The space that the log needs in addition to its written entries: the reserve, the metadata and
+  /// the queued writes.
+  package var overheadBytes: Int {
+    reserve.bytes + manifestWriter.diskBytes + 2 * Layout.voteFile + queue.pendingBytes
+  }
+
+  /// Holds back `bytes` of disk space in a file, or releases that space if `bytes` is 0.
+  package mutating func setHeadroom(bytes: Int) {
+    guard !isClosing, headroom.request(bytes: bytes) else { return }
+    cleaner.delete(temporaryFile: Headroom.fileName)
+  }
+
+  /// Limits the size of new segments, but not to less than the initial size.
+  package mutating func limitSegments(toBytes bytes: Int) { allocator.limit(toBytes: bytes) }
+
+  /// Returns preallocated space to the file system, and ends the active segment so that compaction
+  /// can delete it. The log continues in a segment of the initial size.
+  package mutating func releaseUnusedSpace() { needsSpaceRelease = true }
+
+  /// Performs `releaseUnusedSpace`. The writer must be idle, because its job may be activating the
+  /// preallocated segment.
+  mutating func startSpaceRelease() {
+    needsSpaceRelease = false
+    guard !isClosing else { return }
+    if allocator.preallocated?.bytes ?? 0 > options.initialSegmentBytes {
+      discardPreallocatedSegment()
+    }
+    allocator.resetGrowth()
+    allocator.resume()
+    if !appender.isEmpty { appender.isEnding = true }
+  }
+
+  /// Drops the segments whose entries were compacted before the segments ended.
+  mutating func dropCompactedSegments() {
+    let first = manifest.firstIndex
+    let compacted = manifest.segments.dropLast().filter { $0.end!.index < first }
+    manifestWriter.drop(compacted)
+  }
+}
