@@ -183,7 +183,9 @@ import Testing
     // A different segment with the same first index must not replace the pending segment.
     let other = try makeSegment(1...7, previousTerm: 0, sequence: 8)
     send(other.info, other.file)
-    #expect(lastSent == .appendReply(AppendReply(.matched(0), epoch: epoch)))
+    var reply = AppendReply(.matched(0), epoch: epoch)
+    reply.isDiskFull = true
+    #expect(lastSent == .appendReply(reply))
     fixture.disk.capacity = nil
     for _ in 0..<40 where fixture.node.applied < 5 {
       fixture.advanceTime(.milliseconds(300))

@@ -129,6 +129,7 @@ import Testing
     builder.append(Bytes("entry").span, kind: kind, term: 0)
     var proposal = Proposal(id: RequestID(rawValue: 1), count: 1, bytes: 0)
     proposal.expectedLastIndex = index
+    proposal.freesSpace = kind == .retention
     let request = ProposeRequest(proposal: proposal, boot: Boot(counter: 1, random: 2), sequence: 1)
     let packet = Packet(
       Envelope(from: 1, to: 2, term: 5, .propose(request)),
@@ -141,6 +142,7 @@ import Testing
   func forwardedProposalKeepsConditionAndKind(_ index: LogIndex?, _ kind: EntryKind) throws {
     let proposal = try #require(try forward(kind, ifLastIndexIs: index))
     #expect(proposal.expectedLastIndex == index && proposal.kind == kind)
+    #expect(proposal.freesSpace == (kind == .retention))
   }
 
   @Test(arguments: [EntryKind.noop, .configuration, EntryKind(rawValue: 200)])

@@ -71,6 +71,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   ) async throws(ReplicatedLogError) -> Machine.Output {
     try await request("perform") { (runtime) throws(ReplicatedLogError) in
       let payload = try payload(for: command, key: idempotencyKey)
+      let freesSpace = Machine.freesSpace(command)
       let deadline = idempotencyKey == nil ? nil : runtime.host.now + runtime.leaderTimeout
       // The rejection of a retry says nothing about an earlier attempt, so report that attempt.
       var uncertain: ReplicatedLogError?
@@ -78,7 +79,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
         do throws(ReplicatedLogError) {
           if uncertain != nil { try await runtime.waitForRetry() }
           return try await Promise.awaiting { reply in
-            perform(payload: payload, fence: fence) { reply.complete($0) }
+            perform(payload: payload, fence: fence, freesSpace: freesSpace) { reply.complete($0) }
           }
         } catch {
           guard error.code != .cancelled, !error.isOutputEvicted else { throw error }
@@ -195,11 +196,12 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
 
   /// Performs an encoded command.
   package func perform(
-    payload: Bytes, fence: Term? = nil,
+    payload: Bytes, fence: Term? = nil, freesSpace: Bool = false,
     _ reply: consuming @escaping @Sendable (Result<Machine.Output, ReplicatedLogError>) -> Void
   ) {
     unsafe preparedRuntime.perform(
-      payload, options: ProposalOptions(fence: fence), for: ProposalWaiter(reply))
+      payload, options: ProposalOptions(fence: fence, freesSpace: freesSpace),
+      for: ProposalWaiter(reply))
   }
 
   /// Makes one attempt at a linearizable read, without waiting for a leader.

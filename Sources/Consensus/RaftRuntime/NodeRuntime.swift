@@ -41,6 +41,9 @@ package final class NodeRuntime: Sendable {
   /// The lowest `NodeOptions.stateBytesMax` of this node and the voters.
   package var stateBytesMax: Int? { loop.peers.stateLimits.lowest }
 
+  /// Whether the node is taking a snapshot, which may free space. Call this on the event loop.
+  package var isTakingSnapshot: Bool { loop.stage.member?.node.isTakingSnapshot ?? false }
+
   // MARK: Lifecycle
 
   package func start() { host.execute { [loop] in loop.start() } }

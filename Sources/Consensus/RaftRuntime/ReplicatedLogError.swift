@@ -231,7 +231,10 @@ extension ReplicatedLogError {
       self.init(.tooLarge, "entry or append too large: \(bytes) bytes (limit \(limit))")
     case .tooManyEntries(let entries, let limit):
       self.init(.tooLarge, "append too large: \(entries) entries (limit \(limit)); split it")
-    case .noSpace: self.init(.storage, "the leader's disk is full; free space on the leader")
+    case .noSpace:
+      self.init(
+        .storage,
+        "the disk or the log quota is full on the leader or a majority; delete data or add space")
     case .halted(.storage(let fault)): self.init(.storage, "\(HaltReason.storage(fault))")
     case .halted(let reason): self.init(.stopped, "\(reason)")
     case .changePending(let index):

@@ -16,6 +16,10 @@ public enum Event: Sendable {
   case stop(HaltReason)
   /// Reports whether the disk has space for more entries.
   case hasSpace(Bool)
+  /// Sets the size in bytes of the largest proposal that this node accepts as the leader, unless
+  /// the proposal frees space. Zero reports a full disk that may still have space for such
+  /// proposals and for elections.
+  case growthLimit(Int)
   /// The state machine has applied all entries through this index.
   ///
   /// `lastDataIndex` is the last application entry among them, including compacted entries. It is
@@ -90,6 +94,8 @@ public struct Proposal: Hashable, Sendable {
   public var expectedLastIndex: LogIndex?
   /// The kind of the entries. Only `data` entries count as application entries.
   public var kind = EntryKind.data
+  /// Whether the entries delete data, so that the leader accepts them while disks are full.
+  public var freesSpace = false
 
   /// Creates a proposal, by default without a fence.
   public init(id: RequestID, count: Int, bytes: Int, fence: Term? = nil) {

@@ -113,6 +113,9 @@ public struct RaftCore: ~Copyable {
       if !hasSpace, !isHalted, !server.isInstallingSnapshot {
         server.compactUnretained(through: .max)
       }
+    case .growthLimit(let bytes):
+      server.growthLimit = bytes
+      server.fullSince = bytes > 0 ? nil : server.fullSince ?? server.now
     case .applied(let index, let lastDataIndex):
       server.markApplied(through: index)
       server.appliedDataIndex = lastDataIndex

@@ -27,8 +27,13 @@ struct ServerState: ~Copyable {
   private var lostEntry: (index: LogIndex, leader: NodeID)?
   /// A local snapshot known to be corrupt. Compaction is suspended while it is the latest snapshot.
   var corruptSnapshot: UID?
-  /// False while the disk is full. The node then does not campaign unless it is the sole voter.
+  /// False while writes fail for lack of space. The node then does not campaign unless it is the
+  /// sole voter.
   var hasSpace = true
+  /// See `Event.growthLimit`.
+  var growthLimit = Int.max
+  /// The time since which `growthLimit` has been zero.
+  var fullSince: Duration?
   /// The index of the last application entry, as of the latest `Event.applied`.
   var appliedDataIndex: LogIndex = 0
   /// The number of failed elections since this node last knew a leader. Used for backoff.
@@ -297,7 +302,11 @@ struct ServerState: ~Copyable {
   /// Sends a message in the current term once both the hard state and `write` are durable.
   mutating func send(_ message: Message, to peer: NodeID, after write: WriteID? = nil) {
     let termWrite = hardStateWrite()
-    let envelope = Envelope(from: id, to: peer, term: hardState.term, message)
+    var envelope = Envelope(from: id, to: peer, term: hardState.term, message)
+    if growthLimit == 0, case .appendReply(var reply) = message {
+      reply.isDiskFull = true
+      envelope.message = .appendReply(reply)
+    }
     effects.append(.send(envelope, after: termWrite.map { max($0, write ?? $0) } ?? write))
   }
 

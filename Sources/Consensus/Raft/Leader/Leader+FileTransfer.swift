@@ -58,11 +58,13 @@ extension Leader {
     }
     guard let received = reply.received else {
       // The follower declined the file. If it is a segment, send its entries with AppendEntries
-      // instead. A snapshot has no such alternative and is resent after the retry timeout.
-      if !outgoing.file.isSnapshot { peers[i].fallBackToEntries() }
+      // instead. An older snapshot may be corrupt, so send the latest one instead. The latest
+      // snapshot has no alternative and is resent after the retry timeout.
+      if reply.uid != server.log.snapshot?.uid { peers[i].fallBackToEntries() }
       replicate(i, &server)
       return
     }
+    if received > outgoing.received { peers[i].lastTransferProgress = server.now }
     guard outgoing.recordAck(through: received) else {
       let violation = ProtocolViolation(
         .invalidReply, "\(received) bytes of a \(outgoing.file.bytes)-byte file acknowledged")

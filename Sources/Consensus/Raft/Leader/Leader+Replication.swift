@@ -51,6 +51,7 @@ extension Leader {
       fatalError("the log was compacted but has no snapshot")
     }
     peers[i].startFileTransfer(.snapshot(snapshot))
+    if isResponsive(peers[i], server) { peers[i].lastTransferProgress = server.now }
     return false
   }
 
@@ -200,6 +201,7 @@ extension Leader {
     }
     peers[i].lastContact = server.now
     if let timing = reply.timing { record(timing, from: i, server) }
+    peers[i].isDiskFull = reply.isDiskFull
     recordReadAck(i, round: reply.round, &server)
     switch reply.result {
     case .matched(let index): return handleMatch(i, index, &server)
@@ -207,6 +209,7 @@ extension Leader {
     case .busy:
       guard case .sendingFile(var outgoing) = peers[i].state else { break }
       outgoing.markInstalling()
+      peers[i].lastTransferProgress = server.now
       peers[i].updateFileTransfer(outgoing)
     case .entryLost(let index): handleLostEntry(i, index, &server)
     case .bootMismatch, .staleTerm: break
@@ -225,6 +228,9 @@ extension Leader {
     }
     let id = peers[i].id
     let didAdvance = peers[i].updateMatch(index, term: server.log.terms.term(at: index))
+    if didAdvance, peers[i].lastTransferProgress != nil {
+      peers[i].lastTransferProgress = index < server.log.commit ? server.now : nil
+    }
     switch peers[i].state {
     case .probing: peers[i].becomeReplicating()
     case .replicating: break

@@ -102,7 +102,7 @@ struct Leader: ~Copyable {
   {
     if let fence = proposal.fence, fence != term { return .fenced(current: term) }
     if let transfer { return .transferring(to: transfer.target) }
-    guard server.hasSpace else { return .noSpace }
+    guard hasSpace(for: proposal, server) else { return .noSpace }
     guard proposal.count > 0, proposal.bytes >= 0,
       UInt64(proposal.count) < Layout.indexMax - server.log.last.index
     else { return .malformed }
@@ -221,6 +221,7 @@ struct Leader: ~Copyable {
       heartbeatDeadline = now + server.options.heartbeatInterval
       updateElectionTimeouts(&server)
       for i in peers.indices { handleHeartbeatTimer(i, &server) }
+      if let successor = successorWithSpace(server) { return .diskFull(successor: successor) }
       return promoteCaughtUpLearner(&server)
     }
     return nil

@@ -48,6 +48,11 @@ struct Progress {
   var sentCommit: LogIndex = 0
   /// Tracks a joining member's progress toward promotion.
   var catchUp: CatchUp?
+  /// Whether the follower's latest reply reported a full disk.
+  var isDiskFull = false
+  /// The time at which the follower last made progress with a file transfer or with the entries
+  /// after it. It is `nil` once the follower has all committed entries.
+  var lastTransferProgress: Duration?
   /// Paces file transfers to the follower.
   var throttle = Throttle()
   /// The pending disk read of entries for the follower, if any.

@@ -7,6 +7,8 @@ public enum StepDownReason: Hashable, Sendable {
   /// A local write has been pending for four election timeouts, and a quorum of peers writes at
   /// least four times as fast. `successor` is the most up-to-date of those peers.
   case diskStalled(successor: NodeID)
+  /// The leader's disk is full, and a quorum that includes `successor` has space.
+  case diskFull(successor: NodeID)
   /// The leader committed its own removal or demotion. `successor` is the most up-to-date reachable
   /// voter, if any.
   case removed(successor: NodeID?)
@@ -22,7 +24,8 @@ public enum StepDownReason: Hashable, Sendable {
     switch self {
     case .quorumLost, .uncommittedEntryCorrupt, .rolledBack: nil
     case .removed(let successor): successor
-    case .entryLost(let successor), .diskStalled(let successor): successor
+    case .entryLost(let successor), .diskStalled(let successor), .diskFull(let successor):
+      successor
     }
   }
 }
@@ -35,6 +38,7 @@ extension StepDownReason: CustomStringConvertible {
     case .diskStalled(let successor): "a disk write stalled, and node \(successor) writes faster"
     case .uncommittedEntryCorrupt(let index):
       "entry \(index) is corrupt and was never committed, so the log was truncated before it"
+    case .diskFull: "the disk is full, and other voters have space"
     case .rolledBack: "the data directory was rolled back"
     case .removed: "this node is no longer a voter"
     case .entryLost: "a committed entry was lost before it was applied"

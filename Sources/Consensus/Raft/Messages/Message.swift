@@ -207,6 +207,8 @@ public struct AppendReply: Hashable, Sendable {
   public var round: UInt64
   /// The measurements, if the request was a periodic heartbeat and this reply was sent at once.
   public var timing: HeartbeatTiming?
+  /// Whether the follower's disk is full. See `Event.growthLimit`.
+  public var isDiskFull = false
 
   /// Creates a reply.
   public init(

@@ -56,6 +56,7 @@ extension Node {
       pendingFailure = pendingFailure ?? LogError(error)
       hasSyncFailed = true
     }
+    if (error as? StorageError)?.isOutOfSpace == true { spendHeadroom() }
     report(.snapshotFailed("\(error)"))
   }
 

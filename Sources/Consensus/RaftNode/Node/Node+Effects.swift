@@ -97,7 +97,7 @@ extension Node {
         entryCache.append(stored)
         continue
       }
-      schedule.didAppend(batchBytes: stored.batch.bytes.count)
+      didAppend(batchBytes: stored.batch.bytes.count)
       lastTicket = submit { (engine) throws(LogError) in
         try engine.append(stored.batch, from: stored.indices.lowerBound)
       }
@@ -105,6 +105,10 @@ extension Node {
       entryCache.append(stored)
     }
     if lastTicket != nil || isWaitingForSpace { writes.begin(write, lastTicket) }
+  }
+
+  mutating func didAppend(batchBytes: Int) {
+    space.bytesUntilCheck -= schedule.didAppend(batchBytes: batchBytes)
   }
 
   var isWaitingForSpace: Bool { diskFull?.isWaiting ?? false }
@@ -182,6 +186,7 @@ extension Node {
       let batch = entries.encoded(at: 1, term: 0, group: group, engine.options.compression)
       effect = .send(Packet(envelope, batches: [batch]))
     case .chunk(let chunk):
+      if postponesTransfer(of: chunk) { return }
       guard let file = fileName(of: chunk.file) else {
         deferredEvents.append(.fileUnavailable(chunk.file.uid))
         return
@@ -275,7 +280,8 @@ extension Node {
         entries: applied - min(applied, last),
         bytes: applied < recoveredLastIndex
           ? engine.bytes(after: last) - engine.bytes(after: applied) : nil,
-        lastSnapshotBytes: newest?.bytes ?? 0, reclaimsSpace: reclaimsSpace, at: now)
+        lastSnapshotBytes: newest?.bytes ?? 0, reclaimsSpace: reclaimsSpace,
+        isUrgent: space.needsSnapshot || hold.needsFreshSnapshot, at: now)
     else { return }
     effects.append(.captureSnapshot)
   }
@@ -284,17 +290,20 @@ extension Node {
   ///
   /// The log keeps the entries after the previous snapshot, so that the node can fall back to that
   /// snapshot if the new one becomes corrupt. The log also keeps recent entries for lagging
-  /// followers, as the policy specifies. If the disk is full, the core ignores both limits and
-  /// compacts through the new snapshot's boundary.
+  /// followers, as the policy specifies. If space is tight, `checkSpace` ignores both limits.
   mutating func didPublishLocalSnapshot(_ info: SnapshotInfo) {
     schedule.didPublish()
     segmentScrubber.didVerifySnapshot(info.uid)
     let index = info.position.index
     let policyLimit = compactionLimit(forSnapshotAt: index)
     let fallback = snapshots.fallback(logStart: core.terms.firstIndex)?.index ?? index
-    step(.snapshotTaken(info, compactThrough: min(policyLimit, fallback)))
+    hold.compactionTarget = min(policyLimit, fallback)
+    updateHold()
+    step(.snapshotTaken(info, compactThrough: min(hold.compactionTarget, hold.index)))
+    resumeTransfers(with: info)
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
     reclaimDeadline = nil
+    checkSpace()
     if firstRetained != nil || info.boundary != info.position { takeSnapshotIfDue() }
   }
 
@@ -322,6 +331,7 @@ extension Node {
         position: position, configuration: configuration, uid: header.uid, bytes: 0,
         boundary: header.boundary))
     schedule.didCapture()
+    makeSpaceForSnapshot()
     effects.append(.saveSnapshot(header))
   }
 }

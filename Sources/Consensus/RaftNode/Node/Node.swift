@@ -36,8 +36,10 @@ package struct Node: ~Copyable {
   /// Whether a sync of a snapshot or received file has failed. If so, the node does not record a
   /// clean shutdown in the log, because later syncs could report success without persisting data.
   var hasSyncFailed = false
-  /// The retry state while the disk is full, and `nil` otherwise.
+  /// The retry state while writes fail for lack of space, and `nil` otherwise.
   var diskFull: DiskFullState?
+  var space = SpaceState()
+  var hold = CatchUpHold()
   /// Events to pass to the core after the effects of its current step have been executed.
   var deferredEvents: [Event] = []
   /// The minimum size, in bytes, at which a segment is sent to a follower as a file instead of with
@@ -119,6 +121,7 @@ package struct Node: ~Copyable {
     if core.roleKind == .halted { return time }
     if isStarting, !segmentScrubber.suspects.isEmpty { return now }
     time = .earlier(time, fileScrubber.deadline)
+    if let check = space.deadline { time = .earlier(time, check) }
     if let reclaimDeadline { time = .earlier(time, reclaimDeadline) }
     return .earlier(time, .earlier(segmentScrubber.deadline, snapshotScrubber.deadline))
   }
@@ -160,6 +163,7 @@ package struct Node: ~Copyable {
     case .deadline:
       retryWritesIfDue()
       reclaimSpaceIfDue()
+      if let check = space.deadline, check <= now { checkSpace() }
       if let deadline = core.deadline, deadline <= now { step(.deadline) }
     case .propose(let id, let payloads, let options): propose(id, payloads, options)
     case .read(let id): step(.read(id))
@@ -171,6 +175,9 @@ package struct Node: ~Copyable {
     case .segmentScrubbed(let uid, let result): segmentScrubbed(uid, result)
     case .filesScrubbed(let result): filesScrubbed(result)
     case .scrub: scrub()
+    case .capacityMeasured(let bytes):
+      space.capacity = bytes
+      checkSpace()
     case .applied(let index, let firstRetained, let lastDataIndex):
       self.firstRetained = firstRetained
       applied = max(applied, index)
@@ -221,6 +228,7 @@ package struct Node: ~Copyable {
   /// Ends a step by advancing repairs, handling storage completions and starting new disk jobs.
   private mutating func finishStep() {
     isStarting = false
+    if space.bytesUntilCheck <= 0 { checkSpace() }
     advanceRepairs()
     var job = engine.nextJob(.writer, now: now)
     // Asking for a writer job can itself complete or fail a request, so poll the engine again after
@@ -336,6 +344,7 @@ package struct Node: ~Copyable {
       id: id, count: payloads.count, bytes: entries.bytes, fence: options.fence)
     proposal.expectedLastIndex = options.expectedLastIndex
     proposal.kind = options.kind
+    proposal.freesSpace = options.freesSpace
     step(.propose(proposal), with: .entries(entries))
   }
 
@@ -384,10 +393,6 @@ extension Node {
   package var diskFault: HaltReason? {
     if let poison = engine.poison { return .storage(poison.message) }
     return hasSyncFailed ? .storage("failed to sync a snapshot or a received segment") : nil
-  }
-  /// Whether the disk is full or the log uses more than three quarters of its quota.
-  package var isLowOnSpace: Bool {
-    diskFull != nil || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
   }
   /// Whether the node has writes that failed for lack of space and is retrying them.
   package var isOutOfSpace: Bool { diskFull != nil }

@@ -33,6 +33,9 @@ package enum NodeEvent: Sendable {
   indirect case filesScrubbed(Result<[FileScrub.Fault], StorageError>)
   /// A client requests a scrub of the log, its metadata and the snapshots.
   case scrub
+  /// The periodic result of `StorageDirectory.measureCapacity`. Without it, the node notices a full
+  /// disk only when a write fails.
+  case capacityMeasured(Int)
   /// The state machine has applied all entries through this index.
   ///
   /// `firstRetained` is the first index that the log must keep, or `nil` if the state machine

@@ -24,10 +24,11 @@ package enum NodeReport: Sendable {
   case followerLostEntries(NodeID, acknowledged: LogPosition, present: LogPosition)
   /// A peer has shown that this node's data directory was rolled back to an earlier boot.
   case rolledBack(witness: NodeID)
-  /// The disk is full, the quota is reached, or a new segment could not be created. Until a retry
-  /// of the write succeeds, the node acknowledges no new entries and, if it is the leader, rejects
-  /// proposals.
+  /// The disk is full, the quota is reached, or a new segment could not be created. If the node
+  /// is the leader, it rejects the proposals that do not free space.
   case diskFull(LogError)
+  /// The disk is no longer full.
+  case diskSpaceAvailable
   /// A snapshot could not be written, verified or removed, or a file operation on an incoming
   /// segment failed. The string gives the reason. A failed sync halts the node. After other
   /// failures, the file is created or transferred again if it is still needed.

@@ -6,10 +6,16 @@ package struct ProposalOptions: Hashable, Sendable {
   package var fence: Term?
   package var expectedLastIndex: LogIndex?
   package var kind: EntryKind
+  package var freesSpace: Bool
 
-  package init(fence: Term? = nil, expectedLastIndex: LogIndex? = nil, kind: EntryKind = .data) {
+  /// Creates options. Retention commands always count as freeing space.
+  package init(
+    fence: Term? = nil, expectedLastIndex: LogIndex? = nil, kind: EntryKind = .data,
+    freesSpace: Bool = false
+  ) {
     self.fence = fence
     self.expectedLastIndex = expectedLastIndex
     self.kind = kind
+    self.freesSpace = freesSpace || kind.rawValue == EntryKind.retention.rawValue
   }
 }

@@ -29,6 +29,8 @@ public struct StorageStatus: Hashable, Sendable {
   public var unrepairedFileCount = 0
   /// Whether the state machine cannot catch up until unreadable entries have been repaired.
   public var isBlockedOnRepair = false
+  /// Whether the disk or the quota is full, so that this node has space only for deletions.
+  public var isDiskFull = false
 }
 
 extension Node {
@@ -44,7 +46,8 @@ extension Node {
       },
       bytes: engine.diskBytes, syncs: engine.syncCount,
       isBlockedOnRepair: hasUnknownConfiguration
-        || segmentScrubber.suspects.contains { $0.missing?.last?.upperBound ?? 0 > applied })
+        || segmentScrubber.suspects.contains { $0.missing?.last?.upperBound ?? 0 > applied },
+      isDiskFull: isDiskFull)
   }
 
   /// Returns whether the data affected by a recovery finding still awaits verification or

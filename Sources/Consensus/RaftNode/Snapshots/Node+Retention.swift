@@ -37,7 +37,7 @@ extension Node {
     let released = min(max(firstRetained ?? .max, 1) - 1, applied)
     guard engine.manifest.segments[0].end?.index ?? .max <= released, schedule.policy.isAutomatic
     else { return nil }
-    let limit = min(released, compactionLimit(forSnapshotAt: applied))
+    let limit = min(released, compactionLimit(forSnapshotAt: applied), hold.index)
     let first = core.terms.firstIndex
     var (bytes, last) = (0, LogIndex?.none)
     for segment in engine.manifest.segments {

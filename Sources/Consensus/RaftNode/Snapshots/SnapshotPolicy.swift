@@ -7,8 +7,11 @@ import LogFormat
 /// - Recent entries for lagging followers, as limited by `entriesKept` and `bytesKept`.
 /// - All entries after the previous snapshot, so that the node can fall back to that snapshot if
 ///   the newest one becomes corrupt.
+/// - On a leader, the snapshot and the entries that a follower needs in order to finish catching
+///   up, while that follower makes progress and the space is available.
 ///
-/// If the disk is full, the node instead compacts all entries that the newest snapshot covers.
+/// If space is short, the node takes snapshots earlier, unless both triggers are disabled, and
+/// gives up the first two.
 ///
 /// Entries that the state machine retains are never compacted. Once it has released whole segments
 /// that are together at least as large as the last snapshot, a snapshot is due, unless both
@@ -76,15 +79,18 @@ public struct SnapshotPolicy: Hashable, Sendable {
 struct SnapshotSchedule {
   let policy: SnapshotPolicy
   /// The growth of the log since the newest published snapshot.
-  private var bytesSinceSnapshot: Int
+  private(set) var bytesSinceSnapshot: Int
   /// The growth of the log since the state was captured for the next snapshot.
   private var bytesSinceCapture = 0
   private var notBefore = Duration.zero
   /// The backoff to apply after the next failure.
   private var backoff: Duration
   private static let backoffMax = Duration.seconds(600)
-  /// Whether the log has reached its quota, so that appends fail until it is compacted.
-  var isAtQuota = false
+  /// The time of the last request or failure since a snapshot was published, the number of entries
+  /// at that request, and whether the request before it had the same number.
+  private var lastAttempt: (time: Duration, entries: UInt64, isRepeat: Bool)?
+  /// The delay before an urgent snapshot is retried, if the state may have shrunk in the meantime.
+  private static let urgentRetryInterval = Duration.seconds(1)
 
   init(_ policy: SnapshotPolicy, bytesSinceSnapshot: Int) {
     self.policy = policy
@@ -94,11 +100,12 @@ struct SnapshotSchedule {
 
   /// Records the growth of the log for an appended batch. The estimate is the worst case: the
   /// frame's size rounded up to whole pages, plus one page for the sync marker that follows if the
-  /// log becomes idle.
-  mutating func didAppend(batchBytes: Int) {
+  /// log becomes idle. Returns that estimate.
+  mutating func didAppend(batchBytes: Int) -> Int {
     let bytes = Layout.roundUpToPage(Layout.frameHeader + batchBytes) + Layout.page
     bytesSinceSnapshot += bytes
     bytesSinceCapture += bytes
+    return bytes
   }
 
   mutating func didCapture() { bytesSinceCapture = 0 }
@@ -106,6 +113,7 @@ struct SnapshotSchedule {
   mutating func didPublish() {
     bytesSinceSnapshot = bytesSinceCapture
     notBefore = .zero
+    lastAttempt = nil
     backoff = policy.retryInterval
   }
 
@@ -113,6 +121,7 @@ struct SnapshotSchedule {
   /// full disk each attempt writes a lot of data before it fails.
   mutating func didFail(at now: Duration) {
     notBefore = now + backoff
+    lastAttempt?.time = now
     backoff = min(backoff * 2, Self.backoffMax)
   }
 
@@ -130,20 +139,29 @@ struct SnapshotSchedule {
   ///     it could trigger a snapshot early in the replay, which would cover few of the entries.
   ///   - lastSnapshotBytes: The size of the last snapshot.
   ///   - reclaimsSpace: Whether a snapshot is needed to delete released segments.
+  ///   - isUrgent: Whether the node is short of space. New entries, which may be deletions, then
+  ///     end the backoff. Each state gets two attempts, because the first competes with the release
+  ///     of the log's unused space.
   ///   - now: The current monotonic time.
   mutating func isDue(
     entries: UInt64, bytes: Int? = nil, lastSnapshotBytes: Int, reclaimsSpace: Bool,
-    at now: Duration
+    isUrgent: Bool, at now: Duration
   ) -> Bool {
-    guard entries > 0, now >= notBefore else { return false }
+    guard entries > 0 else { return false }
+    let isUrgent = isUrgent && policy.isAutomatic
+    if now < notBefore {
+      guard isUrgent, let last = lastAttempt, now >= last.time + Self.urgentRetryInterval,
+        entries != last.entries || !last.isRepeat
+      else { return false }
+    }
     let reachedByteLimit =
       policy.logBytes.map {
-        isAtQuota
-          || (bytes ?? bytesSinceSnapshot) >= min(max($0, lastSnapshotBytes), policy.logBytesMax)
+        (bytes ?? bytesSinceSnapshot) >= min(max($0, lastSnapshotBytes), policy.logBytesMax)
       }
       ?? false
     let reachedEntryLimit = policy.entries.map { entries >= $0 } ?? false
-    guard reachedByteLimit || reachedEntryLimit || reclaimsSpace else { return false }
+    guard reachedByteLimit || reachedEntryLimit || reclaimsSpace || isUrgent else { return false }
+    lastAttempt = (now, entries, entries == lastAttempt?.entries)
     notBefore = now + policy.retryInterval
     return true
   }

@@ -16,6 +16,8 @@ struct SnapshotStore {
   /// The newest published snapshot.
   private(set) var newest: SnapshotInfo?
   private var older: [SnapshotName]
+  /// The snapshots that followers are receiving, which are not removed.
+  var held: [SnapshotName] = []
   /// The UID of a snapshot that failed a scrub while it was the newest. When it is replaced, it is
   /// quarantined or deleted instead of becoming the fallback.
   private var corrupt: UID?
@@ -30,6 +32,9 @@ struct SnapshotStore {
     self.newest = newest
     self.older = older
   }
+
+  /// The number of published snapshots.
+  var count: Int { older.count + (newest == nil ? 0 : 1) }
 
   // MARK: Taking a snapshot
 
@@ -129,11 +134,12 @@ struct SnapshotStore {
     older.filter { $0 != newest?.name && $0.index + 1 >= logStart }.max()
   }
 
-  /// Removes all snapshots except the newest one and the fallback.
+  /// Removes all snapshots except the newest one, the fallback and those that are held.
   mutating func removeObsolete(logStart: LogIndex, on lane: inout SnapshotLane) {
     let fallback = fallback(logStart: logStart)
-    let names = older.filter { $0 != newest?.name && $0 != fallback }
-    older = fallback.map { [$0] } ?? []
+    let others = Set(older).filter { $0 != newest?.name }.sorted()
+    older = others.filter { $0 == fallback || held.contains($0) }
+    let names = others.filter { !older.contains($0) }
     guard !names.isEmpty else { return }
     lane.append(names.map { .remove($0.description) }, for: .cleanup)
   }

@@ -60,7 +60,7 @@ extension Node {
     }
     receiver.beginAdoption(of: segment)
     entryCache.reset(after: append.entries.last)
-    schedule.didAppend(batchBytes: segment.info.bytes)
+    didAppend(batchBytes: segment.info.bytes)
     let ticket =
       isWaitingForSpace ? nil : submit { (engine) throws(LogError) in try engine.adopt(segment) }
     if ticket != nil || isWaitingForSpace { writes.begin(write, ticket) }

@@ -81,6 +81,7 @@ extension ByteWriter {
       u64(request.proposal.fence ?? 0)
       u8(request.proposal.expectedLastIndex == nil ? 0 : 1)
       u64(request.proposal.expectedLastIndex ?? 0)
+      u8(request.proposal.freesSpace ? 1 : 0)
       return .propose
     case .proposeReply(let reply):
       u64(reply.id.rawValue)
@@ -182,6 +183,7 @@ extension ByteWriter {
     }
     epoch(reply.epoch)
     u64(reply.round)
+    u8(reply.isDiskFull ? 1 : 0)
     u8(reply.timing == nil ? 0 : 1)
     guard let timing = reply.timing else { return }
     for value in [timing.sentAt, timing.voteLease, timing.writeLatency] { duration(value) }

@@ -33,14 +33,16 @@ package import Raft
 ///                        read round, last index or 0,
 ///                        u32 election timeout in milliseconds, u8 is timed,
 ///                        if timed: leader's time
-///      6 append reply    u8 result, result fields, epoch, read round, u8 is timed,
+///      6 append reply    u8 result, result fields, epoch, read round,
+///                        u8 disk is full, u8 is timed,
 ///                        if timed: leader's time, vote lease, write latency
 ///      7 snapshot        snapshot, offset, epoch, first contact index, u32 CRC32C  chunk
 ///      8 chunk reply     UID, bytes received?, epoch
 ///      9 timeout now
 ///     10 read            request ID, boot
 ///     11 read reply      request ID, boot, index?
-///     12 propose         request ID, boot, sequence, fence term?, last index?      one batch
+///     12 propose         request ID, boot, sequence, fence term?, last index?,     one batch
+///                        u8 frees space
 ///     13 propose reply   request ID, boot, u8 outcome, two outcome arguments
 ///     14 repair          first index, last index, partial batch flag
 ///     15 repair reply    first index, compacted index, term, loss flag             batches

@@ -91,6 +91,7 @@ struct PacketReader: ~Escapable {
     case .entryLost: result = .entryLost(try reader.counter())
     }
     var reply = AppendReply(result, epoch: try epoch(), round: try reader.u64())
+    reply.isDiskFull = try flag()
     if try flag() {
       reply.timing = HeartbeatTiming(
         sentAt: try duration(), voteLease: try duration(), writeLatency: try duration())
@@ -164,6 +165,7 @@ struct PacketReader: ~Escapable {
     let fence = try reader.u64()
     let isConditional = try flag()
     let expectedLastIndex = try reader.u64()
+    let freesSpace = try flag()
     guard batches.count == 1, let batch = batches.first, batch.header.firstIndex == 1 else {
       throw FormatError(.inconsistent, "a proposal must be one batch that starts at index 1")
     }
@@ -182,6 +184,7 @@ struct PacketReader: ~Escapable {
       id: id, count: batch.header.count, bytes: bytes, fence: isFenced ? fence : nil)
     proposal.expectedLastIndex = isConditional ? expectedLastIndex : nil
     proposal.kind = kind
+    proposal.freesSpace = freesSpace
     return ProposeRequest(proposal: proposal, boot: boot, sequence: sequence)
   }
 

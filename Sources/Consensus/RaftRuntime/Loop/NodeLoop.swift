@@ -15,6 +15,7 @@ import RaftNode
 final class NodeLoop: NodeContext, @unchecked Sendable {
   /// How long a graceful shutdown waits for pending requests, unless the node is known to be slow.
   private static let drainTimeoutMin = Duration.seconds(1)
+  private static let capacityInterval = Duration.milliseconds(100)
 
   private(set) var stage = NodeStage.idle
   let proposals: ProposalPipeline
@@ -109,6 +110,19 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     runPeriodicTasks()
     step(.deadline)
     watchReadiness()
+    measureCapacity()
+  }
+
+  /// Measures the disk periodically, because other processes can fill it at any time.
+  private func measureCapacity() {
+    guard let member = stage.member else { return }
+    let ample = member.node.ampleFreeBytes
+    io.run(on: .reader) { directory in
+      directory.measureCapacity(ample: ample)
+    } then: { [self] capacity in
+      if let capacity { step(.capacityMeasured(capacity)) }
+      host.execute(at: host.now + Self.capacityInterval) { [self] in measureCapacity() }
+    }
   }
 
   private func runPeriodicTasks() {
@@ -258,6 +272,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
       reporter.followerLostEntries(peer, acknowledged: acknowledged, present: present)
     case .rolledBack(let witness): reporter.rolledBack(witness: witness)
     case .diskFull(let error): reporter.diskFull(error)
+    case .diskSpaceAvailable: reporter.diskSpaceAvailable()
     case .storageWarning(let error): reporter.storage.report(warning: error)
     case .steppedDown(let reason): reporter.steppedDown(reason)
     }

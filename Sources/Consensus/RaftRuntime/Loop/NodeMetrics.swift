@@ -13,6 +13,7 @@ struct NodeMetrics {
   let isReady: Gauge
   private let indices: [(gauge: Gauge, value: (Status) -> LogIndex)]
   private let diskBytes: Gauge
+  private let isDiskFull: Gauge
   private let segments: Gauge
   private let unrepairedFiles: Gauge
   private let hasLossRecord: Gauge
@@ -60,6 +61,7 @@ struct NodeMetrics {
       (gauge("index", [("kind", "last")]), { $0.last.index }),
     ]
     diskBytes = gauge("disk_bytes")
+    isDiskFull = gauge("disk_full")
     segments = gauge("segments")
     unrepairedFiles = gauge("unrepaired_files")
     hasLossRecord = gauge("has_loss_record")
@@ -87,6 +89,7 @@ struct NodeMetrics {
     hasLeader.record(status.leader == nil ? 0 : 1)
     for (gauge, value) in indices { gauge.record(value(status)) }
     diskBytes.record(storage.bytes)
+    isDiskFull.record(storage.isDiskFull ? 1 : 0)
     segments.record(storage.segments.count)
     unrepairedFiles.record(storage.unrepairedFileCount)
     hasLossRecord.record(status.lossRecord == nil ? 0 : 1)

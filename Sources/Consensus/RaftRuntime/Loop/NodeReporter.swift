@@ -212,10 +212,10 @@ final class NodeReporter: @unchecked Sendable {
   // MARK: Storage
 
   func diskFull(_ error: LogError) {
-    logger.error(
-      "disk full; no entries are acknowledged until space is freed", metadata: ["error": "\(error)"]
-    )
+    logger.error("disk full; only deletions are accepted", metadata: ["error": "\(error)"])
   }
+
+  func diskSpaceAvailable() { logger.notice("disk space is available again") }
 
   func fileCorrupt(_ file: String, fault: String, unreadable: [ClosedRange<LogIndex>]) {
     metrics.corruptFiles.increment()

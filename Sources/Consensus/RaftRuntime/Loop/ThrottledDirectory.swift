@@ -14,6 +14,7 @@ package final class ThrottledDirectory: StorageDirectory {
   }
 
   package var path: String { base.path }
+  package var freeBytes: UInt64 { base.freeBytes }
 
   package func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     ThrottledFile(try base.open(name, access), throttle)

@@ -9,6 +9,21 @@ public protocol StateMachineProtocol: SendableMetatype {
   associatedtype Command: Sendable
   /// The result of a command, which `ReplicatedStateMachine.perform` returns to its caller.
   associatedtype Output: Sendable
+
+  /// Returns whether a command only deletes data or releases retained commands.
+  ///
+  /// While its disks are full, the cluster accepts these commands and rejects all others with
+  /// `storage`. The default is `false`.
+  ///
+  /// - Parameter command: The command that is about to be proposed.
+  static func freesSpace(_ command: Command) -> Bool
+}
+
+extension StateMachineProtocol {
+  /// Always `false`, so every command is rejected while the disks are full.
+  ///
+  /// - Parameter command: The command that is about to be proposed.
+  public static func freesSpace(_ command: Command) -> Bool { false }
 }
 
 /// State in memory that is replicated by applying the same commands, in order, on every node.

@@ -392,7 +392,7 @@ final class Cluster {
       report.reach(.fullDisk)
       if isBehindSnapshot(member) { report.reach(.fullDiskBehindSnapshot) }
     case .report(.snapshotFailed), .report(.steppedDown), .report(.storageWarning),
-      .report(.unrepairable), .report(.lossRecordChanged):
+      .report(.unrepairable), .report(.lossRecordChanged), .report(.diskSpaceAvailable):
       break
     case .closed: queue.add(.exit(member.id, member.boot), at: time + 1000)
     }

@@ -12,6 +12,7 @@ extension Event {
     case .durable(let write): "durable \(write)"
     case .storageFailed(let fault): "storage failed: \(fault)"
     case .stop(let reason): "stop: \(reason)"
+    case .growthLimit(let bytes): "growth limit \(bytes)"
     case .hasSpace(let hasSpace): hasSpace ? "disk space available" : "disk full"
     case .applied(let index, _): "applied \(index)"
     case .fetched(_, let last, _): "fetched through \(last)"

@@ -2,12 +2,12 @@ import LogFormat
 import LogStorage
 import Raft
 
-/// The retry state of a node whose disk is full.
+/// The retry state of a node whose writes have failed for lack of space.
 ///
-/// The node retries its failed writes until they succeed. In the meantime it does not acknowledge
-/// new entries or vote, and it campaigns only if it is the sole voter. If it is the leader, it
-/// rejects proposals. It continues to handle messages and to apply committed entries that are
-/// already durable.
+/// The node releases its headroom and retries the writes until they succeed. In the meantime it
+/// does not acknowledge new entries or vote, and it campaigns only if it is the sole voter. As the
+/// leader, it rejects all proposals. It continues to handle messages and to apply committed
+/// entries that are already durable.
 ///
 /// Invariants:
 /// - Entries that the engine could not write stay in the entry cache, and messages that depend on
@@ -37,8 +37,8 @@ extension Node {
       step(.hasSpace(false))
     }
     diskFull = .waiting(until: now + DiskFullState.retryInterval)
-    schedule.isAtQuota = failure.error.code == .quotaExceeded
-    takeSnapshotIfDue()
+    spendHeadroom()
+    checkSpace()
     if let info = receiver.cancelInstallation(ifAffectedBy: failure) {
       step(.fileTransferFailed(info.uid))
     }
@@ -95,7 +95,7 @@ extension Node {
   mutating func resumeIfRetrySucceeded() {
     guard case .retrying(let ticket)? = diskFull, ticket <= engine.durableTicket else { return }
     diskFull = nil
-    schedule.isAtQuota = false
     step(.hasSpace(true))
+    checkSpace()
   }
 }

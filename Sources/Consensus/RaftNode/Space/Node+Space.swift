@@ -1,0 +1,171 @@
+import LogFormat
+import LogStorage
+import Raft
+
+/// A node's view of its disk space, as of the last `Node.checkSpace`.
+///
+/// A deletion is an entry, and its space returns only after a snapshot. The node therefore reports
+/// a full disk, and rejects growth, while it still has space for both. `DiskFullState` handles the
+/// writes that fail nevertheless.
+struct SpaceState {
+  /// The last result of `StorageDirectory.measureCapacity`.
+  var capacity: Int?
+  /// Whether a budget is exhausted.
+  fileprivate var isOverBudget = false
+  /// Whether the node gives up the fallback snapshot and the entries for lagging followers.
+  fileprivate(set) var isTight = false
+  /// Whether a snapshot must free space before the policy calls for one.
+  fileprivate(set) var needsSnapshot = false
+  /// Whether the headroom stays released until the disk is no longer full.
+  var isHeadroomSpent = false
+  /// The last value of `Event.growthLimit`. No proposal exceeds the initial value.
+  fileprivate var growthLimit = Layout.entryBytesMax
+  /// The growth of the log after which the next check is due. A check is due at once if this is not
+  /// positive.
+  var bytesUntilCheck = 0
+  /// The time of the next check, if the node is waiting for space or for a follower.
+  fileprivate(set) var deadline: Duration?
+
+  fileprivate static let checkInterval = Duration.milliseconds(200)
+}
+
+extension Node {
+  /// Whether the node rejects growth for lack of disk space or quota.
+  package var isDiskFull: Bool { space.isOverBudget || diskFull != nil }
+
+  /// The free space above which the exact capacity of the disk makes no difference.
+  package var ampleFreeBytes: Int { 2 * diskBudget.used + 1 << 30 }
+
+  /// Whether the node is short of space, so that snapshots must not be throttled.
+  package var isLowOnSpace: Bool {
+    space.isTight || space.needsSnapshot || hold.needsFreshSnapshot
+      || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
+  }
+
+  // MARK: Budgets
+
+  /// The size of the entries that the newest snapshot does not make redundant.
+  private var liveLogBytes: Int { engine.bytes(after: snapshots.newest?.boundary.index ?? 0) }
+
+  /// The amount by which the next snapshot may exceed the newest one. Entries that the state
+  /// machine retains stay in the log, so they do not count.
+  var snapshotGrowthBytes: Int {
+    guard firstRetained == nil, schedule.policy.isAutomatic else { return 0 }
+    // The schedule misses the entries that were unapplied when the snapshot was captured. The log
+    // counts those, but its first segment may also contain entries that the snapshot covers.
+    let boundary = snapshots.newest?.boundary.index ?? 0
+    let first = engine.manifest.segments.last { $0.firstIndex <= boundary + 1 }
+    let laterSegments = first?.end.map { engine.bytes(after: $0.index) } ?? 0
+    return min(max(schedule.bytesSinceSnapshot, laterSegments), liveLogBytes)
+  }
+
+  /// False if the state is small and all entries since the last boundary are still retained.
+  private var snapshotMayFreeSpace: Bool {
+    guard let firstRetained, let newest = snapshots.newest else { return true }
+    return firstRetained > newest.boundary.index + 1
+      || newest.bytes > engine.options.initialSegmentBytes
+  }
+
+  private var headroomBytes: Int {
+    let (quota, capacity) = (engine.options.bytesMax ?? .max, space.capacity ?? .max)
+    return min(3 * engine.options.reserveBytes, quota / 16, capacity / 4)
+  }
+
+  /// The space that the log needs in addition to its entries, including one new segment.
+  private var logOverheadBytes: Int {
+    engine.overheadBytes + headroomBytes
+      + min(engine.options.initialSegmentBytes, engine.options.segmentBytes)
+  }
+
+  private var quotaBudget: SpaceBudget {
+    SpaceBudget(
+      limit: engine.options.bytesMax ?? .max, needed: logOverheadBytes + liveLogBytes,
+      used: logOverheadBytes + engine.bytes(after: 0))
+  }
+
+  private var diskBudget: SpaceBudget {
+    let newest = snapshots.newest?.bytes ?? 0
+    let next = schedule.policy.isAutomatic ? newest + snapshotGrowthBytes : 0
+    return SpaceBudget(
+      limit: space.capacity ?? .max, needed: logOverheadBytes + liveLogBytes + newest + next,
+      used: engine.diskBytes + newest * snapshots.count + next)
+  }
+
+  /// Returns whether the node has space to keep the entries after `index`, and older snapshots of
+  /// `snapshotBytes`, in addition to the data that it needs itself.
+  func hasSpaceToKeep(entriesAfter index: LogIndex, snapshotBytes: Int) -> Bool {
+    let (quota, disk, live) = (quotaBudget, diskBudget, liveLogBytes)
+    let log = max(engine.bytes(after: index), live)
+    return engine.overheadBytes + log <= quota.limit - quota.margin / 4
+      && log - live + snapshotBytes <= disk.available - disk.margin
+  }
+
+  // MARK: Checks
+
+  /// Compares the budgets with their limits, tells the core whether the log may grow, and frees
+  /// space if necessary.
+  mutating func checkSpace() {
+    let (quota, disk, wasFull) = (quotaBudget, diskBudget, space.isOverBudget)
+    space.bytesUntilCheck = max(1, min(quota.margin, disk.margin) / 4)
+    space.deadline = nil
+    guard core.roleKind != .halted else { return }
+    let isQuotaFull = quota.isFull(wasFull: wasFull)
+    space.isOverBudget = isQuotaFull || disk.isFull(wasFull: wasFull)
+    if space.isOverBudget, !wasFull, diskFull == nil {
+      report(.diskFull(Self.error(exhausting: isQuotaFull ? quota : disk, isQuota: isQuotaFull)))
+    }
+    // On the disk, an entry also needs space in the next snapshot.
+    let limit = isDiskFull ? 0 : min(quota.available, disk.available / 2, Layout.entryBytesMax)
+    if limit != space.growthLimit {
+      if space.growthLimit == 0 { report(.diskSpaceAvailable) }
+      space.growthLimit = limit
+      step(.growthLimit(limit))
+    }
+    space.isTight = isDiskFull || quota.isTight || disk.isTight
+    // Take a snapshot when half of the available space is used, so that a state that does not grow
+    // never fills the disk.
+    let slack = min(quota.available - quota.margin, disk.available - disk.margin)
+    // A snapshot during the replay at startup could miss the deletions at the end of the log.
+    let hasReplayed = applied >= min(core.commitIndex, recoveredLastIndex)
+    space.needsSnapshot =
+      hasReplayed && (isDiskFull && snapshotMayFreeSpace || snapshotGrowthBytes > slack)
+    if !isDiskFull, !snapshots.isTaking { space.isHeadroomSpent = false }
+    if space.capacity != nil {
+      engine.setHeadroom(bytes: space.isHeadroomSpent || quota.isTight ? 0 : headroomBytes)
+    }
+    // Retry a failed write with the smallest segment that holds it.
+    engine.limitSegments(toBytes: diskFull != nil ? 0 : disk.limit / (disk.isTight ? 64 : 16))
+    let wasHolding = hold.isActive
+    updateHold()
+    compactAsFarAsAllowed()
+    if space.needsSnapshot || wasHolding || hold.isActive { takeSnapshotIfDue() }
+    if isDiskFull || hold.isActive { space.deadline = now + SpaceState.checkInterval }
+  }
+
+  private static func error(exhausting budget: SpaceBudget, isQuota: Bool) -> LogError {
+    let needed = budget.needed + budget.margin
+    return isQuota
+      ? LogError(
+        .quotaExceeded,
+        "the log needs \(needed) bytes and its quota is \(budget.limit); delete data or raise the "
+          + "quota")
+      : LogError(
+        .diskFull,
+        "the log and two snapshots need \(needed) bytes and the disk has \(budget.limit) for them; "
+          + "delete data or add space")
+  }
+
+  /// Gives all space that the log can spare to the snapshot that is about to be written.
+  mutating func makeSpaceForSnapshot() {
+    // Ending the active segment also spares a transfer from holding that segment's entries.
+    guard isDiskFull || diskBudget.isTight || hold.needsFreshSnapshot else { return }
+    engine.releaseUnusedSpace()
+    spendHeadroom()
+  }
+
+  /// Releases the headroom, after a write has failed or before a snapshot that may need it.
+  mutating func spendHeadroom() {
+    space.isHeadroomSpent = true
+    space.bytesUntilCheck = 0
+  }
+}
