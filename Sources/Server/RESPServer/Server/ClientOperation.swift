@@ -61,6 +61,23 @@ final class ClientOperation: @unchecked Sendable {
   /// The result of the latest attempt, stored for the hop back to the event loop.
   private var attemptResult = AttemptResult.readerRegistered
 
+  /// The state of a write that was rejected for lack of space.
+  private var spaceWait: SpaceWait?
+
+  private final class SpaceWait {
+    let error: Reply
+    let deletions: DeletionEntry?
+    /// The time at which the requests that add data fail.
+    var deadline: Duration
+    /// Whether the attempts propose `deletions` instead of the original entry.
+    var proposesDeletions = false
+
+    init(_ entry: Bytes, error: Reply, deadline: Duration) {
+      (self.error, self.deadline) = (error, deadline)
+      deletions = DeletionEntry(entry)
+    }
+  }
+
   private enum AttemptResult {
     case success(Output)
     /// The read was handed to `BlockedReaders`, which delivers the reply.
@@ -72,6 +89,8 @@ final class ClientOperation: @unchecked Sendable {
 
   /// The delay before a failed attempt is retried. `WAIT` polls at the same interval.
   static let retryInterval = Duration.milliseconds(10)
+  /// How long a write waits for space, which is enough for a peer with space to become the leader.
+  private static let spaceTimeout = Duration.seconds(1)
 
   /// Creates an operation. For `EXEC`, pass the queued `transaction` so that its precomputed
   /// replies are merged into the result. Otherwise pass `nil`.
@@ -94,7 +113,10 @@ final class ClientOperation: @unchecked Sendable {
     switch work {
     case .admit(let batch): admit(batch)
     case .write(let entry, _):
-      service.log.perform(payload: entry) { [self] in handleWriteResult($0) }
+      let deletions = spaceWait?.proposesDeletions == true ? spaceWait?.deletions?.payload : nil
+      service.log.perform(payload: deletions ?? entry, freesSpace: deletions != nil) { [self] in
+        handleWriteResult($0)
+      }
     case .read, .blockingRead:
       if ticket.readsLocally {
         service.log.readImmediately { [self] in executeRead(on: $0) }
@@ -143,7 +165,10 @@ final class ClientOperation: @unchecked Sendable {
 
   private func handleWriteResult(_ result: Result<KeyspaceMachine.Output, ReplicatedLogError>) {
     switch result {
-    case .success(let output):
+    case .success(var output):
+      if let wait = spaceWait, wait.proposesDeletions, let deletions = wait.deletions {
+        output.replies = deletions.merge(output.replies, error: wait.error)
+      }
       finishAttempt(with: .success(makeOutput(output.replies, at: output.index)))
     case .failure(let error): finishAttempt(with: .failure(error))
     }
@@ -236,14 +261,22 @@ final class ClientOperation: @unchecked Sendable {
 
   private var hasTimedOut: Bool { service.host.now >= startedAt + service.options.leaderTimeout }
 
-  /// Returns `true` for a `notLeader` or `storage` error, provided that the node is still running
-  /// as a member and `leaderTimeout` has not elapsed.
-  ///
-  /// Both errors mean that the attempt had no effect. A retry after a `storage` error can succeed
-  /// if a node with free disk space becomes the leader.
+  /// Returns whether to retry after `error`. Only `notLeader` and `storage` qualify, which both
+  /// mean that the attempt had no effect, and only while the node is running as a member.
   private func shouldRetry(after error: ReplicatedLogError) -> Bool {
-    [.notLeader, .storage].contains(error.code) && service.log.outcome == nil && !hasTimedOut
-      && !error.isFromRemovedNode
+    guard [.notLeader, .storage].contains(error.code), service.log.outcome == nil,
+      !error.isFromRemovedNode
+    else { return false }
+    guard error.code == .storage, case .write(let entry, _) = work else { return !hasTimedOut }
+    let now = service.host.now
+    let wait = spaceWait ?? SpaceWait(entry, error: error.reply, deadline: now + Self.spaceTimeout)
+    spaceWait = wait
+    guard !wait.proposesDeletions else { return !hasTimedOut }
+    // All nodes take their snapshots at about the same time, so the leader may soon have space.
+    if service.log.preparedRuntime.isTakingSnapshot { wait.deadline = now + Self.spaceTimeout }
+    if !hasTimedOut, now < wait.deadline, wait.deletions?.omitted.isEmpty != true { return true }
+    wait.proposesDeletions = wait.deletions != nil
+    return wait.proposesDeletions
   }
 
   private func retryLater() {

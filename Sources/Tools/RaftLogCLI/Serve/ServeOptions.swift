@@ -70,9 +70,8 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       """
-      The maximum size of the log on disk, such as 256MB, excluding snapshots. While the leader's \
-      log is full, writes that it has already accepted wait, and new writes fail with MISCONF \
-      after --leader-timeout. (default: no limit)
+      The maximum size of the log on disk, such as 256MB, excluding snapshots. While the log is \
+      full, deletions succeed and other writes fail with MISCONF. (default: no limit)
       """, valueName: "size"))
   var logMax: String?
 
