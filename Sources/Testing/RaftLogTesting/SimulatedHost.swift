@@ -22,6 +22,8 @@ package final class SimulatedHost: NodeHost {
     var incarnation = UID(high: 0, low: 0)
     /// True once `closeAll` has been called.
     var isNetworkClosed = false
+    /// The bandwidth of the inbound traffic, and the time until which it is in use.
+    var inbound: (bytesPerSecond: Int, busyUntil: UInt64)?
   }
 
   /// An outbound connection.
@@ -78,6 +80,22 @@ package final class SimulatedHost: NodeHost {
     state.withLock { state in
       guard let link = state.links[peer] else { return }
       state.links[peer]?.stalledUntil = max(link.stalledUntil, time)
+    }
+  }
+
+  /// Limits the rate at which this host receives entries and file chunks, until it restarts.
+  package func limitBandwidth(bytesPerSecond: Int) {
+    state.withLock { $0.inbound = (bytesPerSecond, $0.inbound?.busyUntil ?? 0) }
+  }
+
+  /// Returns the time at which this host has received a packet that starts to arrive at `time`.
+  private func arrival(of packet: Packet, from time: UInt64) -> UInt64 {
+    state.withLock { state in
+      guard let (rate, busyUntil) = state.inbound else { return time }
+      let bytes = packet.batches.reduce(packet.chunk.count) { $0 + $1.bytes.count }
+      let end = max(time, busyUntil) + UInt64(bytes * 1_000_000_000 / rate)
+      state.inbound = (rate, end)
+      return end
     }
   }
 
@@ -220,7 +238,7 @@ package final class SimulatedHost: NodeHost {
     let arrival = max(world.now + world.messageLatency, link.stalledUntil)
     // Later packets must not overtake this one if the delay decreases.
     stallLink(to: peer, until: arrival)
-    world.schedule(other, at: arrival, as: .message) { [self] in
+    world.schedule(other, at: other.arrival(of: packet, from: arrival), as: .message) { [self] in
       // The network may have been partitioned while the packet was in flight.
       guard world.reachableHost(other.id, from: id) === other else { return }
       let delegate = other.state.withLock { $0.delegate }

@@ -57,6 +57,11 @@ final class LogWorkload: Workload, @unchecked Sendable {
     (try? await append(1, to: cluster.nodes[node], cluster.oracle)) != nil
   }
 
+  func delete(on node: NodeID, of cluster: RuntimeCluster<LogWorkload>) async -> Bool {
+    requestedTrim = max(requestedTrim, lastCommitted)
+    return (try? await cluster.nodes[node].trim(before: lastCommitted)) != nil
+  }
+
   private func append(
     _ count: Int, after expected: LogIndex? = nil, to log: Node, _ oracle: RuntimeOracle
   ) async throws {

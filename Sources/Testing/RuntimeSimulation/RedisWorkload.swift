@@ -130,6 +130,11 @@ final class RedisWorkload: Workload, @unchecked Sendable {
     }
   }
 
+  func delete(on node: NodeID, of cluster: Cluster) async -> Bool {
+    let reply = await request(["DEL", "liveness"], to: node, of: cluster)
+    return reply == .integer(0) || reply == .integer(1)
+  }
+
   private func outcome(of reply: Reply?, _ oracle: RuntimeOracle) -> RuntimeOracle.Outcome {
     guard let reply else { return .unknown }
     switch reply {

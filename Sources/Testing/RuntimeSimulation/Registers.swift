@@ -18,6 +18,8 @@ struct Registers: StateMachine, Codable, Sendable {
 
   private(set) var values: [Int: Int] = [:]
 
+  static func freesSpace(_ command: [Int]) -> Bool { command.count == 2 && command[1] == 0 }
+
   mutating func apply(_ command: [Int], context: CommandContext) -> Int {
     let previous = values[command[0]] ?? 0
     values[command[0]] = command.count == 2 ? command[1] : previous + 1
@@ -42,6 +44,8 @@ final class RegisterDatabase: PersistentStateMachine {
   func rollBack(_ count: Int) { versions.withLock { $0.removeLast(min(count, $0.count - 1)) } }
 
   private func commit(_ contents: Contents) { versions.withLock { $0 = $0.suffix(3) + [contents] } }
+
+  static func freesSpace(_ command: [Int]) -> Bool { Registers.freesSpace(command) }
 
   func lastCheckpoint() -> Checkpoint? {
     Checkpoint(rows: contents.checkpoint.map { Checkpoint.Row(id: $0, value: $1) })

@@ -23,7 +23,7 @@ extension RuntimeCluster {
     try waitForTasks()
   }
 
-  private func waitForTasks() throws {
+  func waitForTasks() throws {
     try advance(to: nodes.now + Self.livenessTimeout) {
       unfinishedTasks.isEmpty && nodes.nodes.allSatisfy(nodes.isUp)
     }
@@ -43,8 +43,12 @@ extension RuntimeCluster {
       guard member.suffrage == .voter || member.suffrage == .learner else {
         return "node \(member.id) is still \(member.suffrage)"
       }
+      if await workload.write(on: member.id, of: self) { continue }
+      // The previous writes may have overloaded a leader with a slow disk.
+      await tasks.sleep(for: .seconds(1))
       guard await workload.write(on: member.id, of: self) else {
-        return "node \(member.id) does not accept writes"
+        let progress = status.peers.first { $0.id == member.id }.map { "\($0)" } ?? "leader"
+        return "node \(member.id) does not accept writes at commit \(status.commit): \(progress)"
       }
     }
     if await compareStates(of: members) == nil { return nil }

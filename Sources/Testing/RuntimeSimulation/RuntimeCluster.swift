@@ -68,6 +68,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
       try checkOutage(&random)
       try converge()
     }
+    if let hardship = plan.hardship, oracle.result.violation == nil { try endure(hardship) }
     if oracle.result.violation == nil { oracle.checkHistory() }
   }
 
@@ -128,7 +129,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   }
 
   /// Restarts a stopped node.
-  private func restart(_ node: NodeID) throws {
+  func restart(_ node: NodeID) throws {
     oracle.note("restart node \(node)")
     resetConnections(of: node)
     try nodes.restart(node)

@@ -20,6 +20,8 @@ package struct RuntimeRunResult: Sendable {
     case cleanShutdown = "clean shutdowns"
     case outage = "long outages of one member"
     case fullDisk = "disks that ran out of space"
+    case deletionOnFullDisks = "deletions while all disks were full"
+    case slowCatchUp = "catch-ups over a slow link"
   }
 
   /// The time and description of the first violation, or `nil` if the run passed.

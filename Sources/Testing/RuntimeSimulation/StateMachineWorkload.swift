@@ -45,6 +45,10 @@ where Machine.Command == [Int], Machine.Output == Int {
     (try? await cluster.nodes[node].perform([-1])) != nil
   }
 
+  func delete(on node: NodeID, of cluster: RuntimeCluster<Self>) async -> Bool {
+    (try? await cluster.nodes[node].perform([-1, 0])) != nil
+  }
+
   func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?] {
     try await oracle.readAllKeys { keys in
       let registers = try await read(node)

@@ -17,6 +17,9 @@ protocol Workload: Sendable {
   /// Returns whether a node accepts and applies a write.
   func write(on node: NodeID, of cluster: RuntimeCluster<Self>) async -> Bool
 
+  /// Returns whether a node accepts and applies a request that frees space.
+  func delete(on node: NodeID, of cluster: RuntimeCluster<Self>) async -> Bool
+
   /// Reads the entire state of a node, and reports the result to the oracle.
   func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?]
 

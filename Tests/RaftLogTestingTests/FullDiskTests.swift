@@ -1,0 +1,148 @@
+import LogBuffers
+import LogFormat
+import LogStorage
+import Raft
+import RaftLog
+import RaftLogTesting
+import SimulatedIO
+import Testing
+
+@Suite struct FullDiskTests {
+  private static let capacity = 1 << 20
+
+  /// Adds keys from `first` until the cluster rejects one, and returns that key.
+  private func fill(_ cluster: BlobCluster, from first: Int = 0) throws -> Int {
+    for key in first..<256 {
+      do {
+        try cluster.perform(Blobs.set(key), on: cluster.follower())
+        cluster.advance(by: .milliseconds(50))
+      } catch let error as ReplicatedLogError {
+        #expect(error.code == .storage)
+        return key
+      }
+    }
+    Issue.record("the cluster never rejected a write")
+    return 256
+  }
+
+  private func restartAll(_ cluster: TestCluster<some TestableNode>) throws {
+    for node in cluster.nodes {
+      let capacity = cluster[diskOf: node].capacity
+      try cluster.restart(node)
+      cluster[diskOf: node].capacity = capacity
+    }
+  }
+
+  private func fillByOtherProcess(_ cluster: BlobCluster, _ nodes: [NodeID]) {
+    for node in nodes { cluster[diskOf: node].capacity = cluster[diskOf: node].usedBytes }
+    cluster.advance(by: .seconds(1))
+  }
+
+  @Test(arguments: [1, 3], [false, true])
+  func deletingPartOfTheDataEndsEachFill(nodes: Int, restarts: Bool) async throws {
+    let cluster = try Blobs.cluster(nodes: nodes)
+    for node in cluster.nodes { cluster[diskOf: node].capacity = Self.capacity }
+    var (first, end) = (0, 0)
+    for _ in 0..<3 {
+      let previous = end
+      end = try fill(cluster, from: end)
+      #expect(end - previous >= 4 && (end - first) * 16_000 > Self.capacity / 4)
+      if restarts { try restartAll(cluster) }
+      #expect(try cluster.read(on: cluster.follower()) { $0.values.count } == end - first)
+      for key in first..<first + 8 {
+        try cluster.perform(Blobs.delete(key), on: cluster.follower())
+      }
+      first += 8
+      cluster.advance(by: .seconds(3))
+      for node in cluster.nodes { #expect(try await !cluster.isDiskFull(node)) }
+    }
+  }
+
+  @Test(arguments: [2, 3], [false, true])
+  func deletionsRecoverFromAnotherProcess(fullDisks: Int, restarts: Bool) async throws {
+    let cluster = try Blobs.cluster()
+    for key in 0..<30 { try cluster.perform(Blobs.set(key)) }
+    let leader = try cluster.leader()
+    let full = Array((cluster.nodes.filter { $0 != leader } + [leader]).prefix(fullDisks))
+    fillByOtherProcess(cluster, full)
+    if restarts {
+      try restartAll(cluster)
+      cluster.advance(by: .seconds(2))
+    }
+    for node in full { #expect(try await cluster.isDiskFull(node)) }
+    #expect(try fill(cluster, from: 30) == 30)
+    for node in cluster.nodes { #expect(try cluster.read(on: node) { $0.values.count } == 30) }
+    // A deletion occupies two pages, so the headroom of this small log takes only a few of them.
+    let node = cluster[try cluster.follower()]
+    try await cluster.run {
+      try await withThrowingDiscardingTaskGroup { group in
+        for key in 0..<30 { group.addTask { try await node.perform(Blobs.delete(key)) } }
+      }
+    }
+    cluster.advance(by: .seconds(3))
+    #expect(try fill(cluster) > 5)
+  }
+
+  @Test func writesResumeWhenAnotherProcessFreesSpace() throws {
+    let cluster = try Blobs.cluster()
+    for key in 0..<10 { try cluster.perform(Blobs.set(key)) }
+    fillByOtherProcess(cluster, cluster.nodes)
+    #expect(try fill(cluster, from: 10) == 10)
+    for node in cluster.nodes { cluster[diskOf: node].capacity = nil }
+    cluster.advance(by: .milliseconds(300))
+    try cluster.perform(Blobs.set(10))
+  }
+
+  @Test func leadershipMovesToPeerWithSpace() throws {
+    let cluster = try Blobs.cluster()
+    for key in 0..<10 { try cluster.perform(Blobs.set(key)) }
+    let full = try cluster.leader()
+    fillByOtherProcess(cluster, [full])
+    #expect(try cluster.leader() != full)
+    try cluster.perform(Blobs.set(10))
+  }
+
+  @Test func overwritesNeverFillTheDisk() throws {
+    let cluster = try Blobs.cluster(nodes: 1)
+    cluster[diskOf: 1].capacity = Self.capacity
+    for i in 0..<150 {
+      try cluster.perform(Blobs.set(i % 10))
+      cluster.advance(by: .milliseconds(20))
+    }
+  }
+
+  @Test(arguments: [false, true], [false, true])
+  func retainedEntriesCanBeTrimmed(hasQuota: Bool, usesPolicy: Bool) async throws {
+    let cluster = try TestCluster {
+      var configuration = $0
+      if hasQuota { configuration.options.engine.bytesMax = Self.capacity }
+      return ReplicatedLog(codec: Blobs.codec, configuration: configuration)
+    }
+    for node in cluster.nodes where !hasQuota { cluster[diskOf: node].capacity = Self.capacity }
+    for _ in 0..<2 {
+      var log = cluster[try cluster.follower()]
+      let (last, count) = try await cluster.run { [log] in
+        var (last, count): (LogIndex, Int) = (0, 0)
+        while count < 100, let index = try? await log.append(Blobs.set(count)) {
+          (last, count) = (index, count + 1)
+          try await cluster.sleep(for: .milliseconds(20))
+        }
+        return (last, count)
+      }
+      #expect((15..<100).contains(count))
+      try restartAll(cluster)
+      log = cluster[try cluster.follower()]
+      try await cluster.run { [log] in
+        if usesPolicy {
+          try await log.setRetention(bytes: 100_000)
+          try await cluster.sleep(for: .seconds(1))
+          try await log.setRetention()
+        } else {
+          try await log.trim(before: last - 5)
+        }
+      }
+      cluster.advance(by: .seconds(3))
+      for node in cluster.nodes { #expect(try await !cluster.isDiskFull(node)) }
+    }
+  }
+}
