@@ -115,6 +115,20 @@ import Testing
     #expect(try cluster.read(on: id) { $0.value } == 2)
   }
 
+  @Test(arguments: [Victim.leader, .follower])
+  func hungDiskIsNotReportedAsAnotherFault(_ victim: Victim) async throws {
+    let cluster = try makeCluster()
+    let id = victim.id(leader: try cluster.leader())
+    cluster.stall(.writer, of: id, for: .seconds(60))
+    cluster.start { try await cluster[id].perform(1) }
+    var reasons: Set<Readiness.Reason?> = []
+    for _ in 0..<30 {
+      cluster.advance(by: .milliseconds(250))
+      reasons.insert(try await cluster.reason(of: id))
+    }
+    #expect(reasons == [nil, .diskStalled])
+  }
+
   @Test(arguments: [ReadConsistency.linearizable, .local])
   func stuckStateMachineReleasesReads(_ consistency: ReadConsistency) async throws {
     let cluster = try makeCluster(nodes: 1)

@@ -212,9 +212,12 @@ final class ReadinessMonitor: @unchecked Sendable {
           + "other members")
   }
 
-  /// Describes a lane that has exceeded `stallLimit`, if there is one.
+  /// Describes a stalled lane, if there is one.
   private var stall: Readiness? {
-    if writer.stalledFor > stallLimit {
+    // A blocked write also holds back replies and applied entries, which can end readiness before
+    // `stallLimit` does. Report the cause rather than those symptoms.
+    let hasFallenBehind = currentAt != nil && !isCurrent
+    return if writer.stalledFor > (hasFallenBehind ? min(stallLimit, grace / 2) : stallLimit) {
       Readiness(
         .diskStalled, "a write to the log has been blocked for \(seconds(writer.stalledFor))")
     } else if isReaderStalled {
