@@ -31,7 +31,7 @@ import Testing
       pending.removeValue(forKey: name)?(.failure(failure))
     }
 
-    func wait() { loop.advanceTime(by: NameResolver.patience) }
+    func wait() { loop.advanceTime(by: NameResolver.timeout) }
   }
 
   private let names = Names()

@@ -37,9 +37,9 @@ def full_pipe():
 
 
 def provoke_rejection(node):
-    with resp.Connection(node.peer_port) as stranger:
-        stranger.send(b"GET / HTTP/1.1\r\n\r\n")
-        stranger.read_until_closed()
+    with resp.Connection(node.peer_port) as connection:
+        connection.send(b"GET / HTTP/1.1\r\n\r\n")
+        connection.read_until_closed()
 
 
 def test_node_serves_while_stderr_is_blocked_and_logs_when_it_resumes(node, full_pipe):

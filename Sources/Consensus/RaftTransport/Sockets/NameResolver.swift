@@ -4,7 +4,7 @@ package import NIOCore
 /// caller's other candidate addresses.
 ///
 /// Every request starts a new lookup, unless one is running for that name. A request waits for at
-/// most `patience`. After that, or if the name service fails, it receives the name's previous
+/// most `timeout`. After that, or if the name service fails, it receives the name's previous
 /// addresses, if any. The lookup continues, and its answer serves the caller's next attempt.
 ///
 /// All state is confined to the event loop.
@@ -17,7 +17,7 @@ package final class NameResolver: @unchecked Sendable {
     let timer: Scheduled<Void>
   }
 
-  package static let patience = TimeAmount.seconds(1)
+  package static let timeout = TimeAmount.seconds(1)
   /// The limit on running lookups, each of which has a thread, and on remembered names. It exceeds
   /// the number of peers that handshakes can make a node dial; see `AddressBook`.
   package static let namesMax = 128
@@ -46,7 +46,7 @@ package final class NameResolver: @unchecked Sendable {
         addresses(of: host, or: NameLookup.Failure(host, "too many lookups are unanswered")))
     }
     let promise = loop.makePromise(of: [SocketAddress].self)
-    let timer = loop.scheduleTask(in: Self.patience) { [self] in
+    let timer = loop.scheduleTask(in: Self.timeout) { [self] in
       running[host]?.removeAll { $0.promise.futureResult === promise.futureResult }
       promise.completeWith(addresses(of: host, or: NameLookup.Failure(host, "no answer yet")))
     }
