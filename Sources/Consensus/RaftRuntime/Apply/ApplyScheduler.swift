@@ -142,7 +142,7 @@ final class ApplyScheduler: @unchecked Sendable {
 
   /// Replaces the state machine's state with a snapshot.
   func restore(_ name: SnapshotName, uid: UID, group: UID) {
-    io.run(on: .stateMachine) { [applier, directory = io.patientDirectory] _ in
+    io.run(on: .stateMachine) { [applier, directory = io.retryingDirectory] _ in
       Result {
         try applier.restore(try SnapshotFile(name.description, group: group, in: directory))
       }

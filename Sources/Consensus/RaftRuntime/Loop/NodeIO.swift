@@ -16,7 +16,7 @@ final class NodeIO: Sendable {
   private let directory: any StorageDirectory
   private let throttledDirectory: any StorageDirectory
   /// The directory for operations whose failure would halt the node.
-  let patientDirectory: PatientDirectory
+  let retryingDirectory: RetryingDirectory
   private let throttle: IOThrottle
   private let slowestWrite = Mutex<Duration?>(nil)
   /// Indexed by `NodeLane.rawValue`.
@@ -33,10 +33,10 @@ final class NodeIO: Sendable {
     throttle = IOThrottle(now: { host.now }, sleep: { host.sleep($0) })
     let throttled = ThrottledDirectory(directory, throttle)
     throttledDirectory = throttled
-    let patient = PatientDirectory(
+    let retrying = RetryingDirectory(
       directory, sleep: { host.sleep($0) }, report: { reporter.waitingForDescriptor($0) })
-    patientDirectory = patient
-    diskLanes = NodeLane.allCases.map { $0 == .capture ? DiskLane(throttled) : DiskLane(patient) }
+    retryingDirectory = retrying
+    diskLanes = NodeLane.allCases.map { $0 == .capture ? DiskLane(throttled) : DiskLane(retrying) }
   }
 
   /// The number of disk steps that the writer lane has completed.
@@ -61,7 +61,7 @@ final class NodeIO: Sendable {
   /// Stops throttling and aborts any snapshot write, so that neither delays the shutdown.
   func shutdown() {
     setThrottling(false)
-    patientDirectory.stopWaiting()
+    retryingDirectory.stopWaiting()
     diskLanes[NodeLane.capture.rawValue].cancelSnapshotWrites()
   }
 

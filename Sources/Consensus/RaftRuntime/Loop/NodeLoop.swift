@@ -348,7 +348,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     guard host.now < deadline, member.node.roleKind != .halted,
       proposals.hasPendingProposals || member.applyScheduler.hasWaiters(after: member.node.applied)
     else {
-      io.patientDirectory.stopWaiting()
+      io.retryingDirectory.stopWaiting()
       return step(.close)
     }
     host.execute(at: host.now + .milliseconds(2)) { [self] in closeWhenDrained(until: deadline) }

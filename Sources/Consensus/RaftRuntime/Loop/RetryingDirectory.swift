@@ -5,7 +5,7 @@ import Synchronization
 ///
 /// A failed write to the log halts the node, but `EMFILE` and `ENFILE` leave the disk unchanged and
 /// end when a socket or file is closed. Until then, the node reports a stalled disk.
-final class PatientDirectory: StorageDirectory {
+final class RetryingDirectory: StorageDirectory {
   private let base: any StorageDirectory
   private let sleep: @Sendable (Duration) -> Void
   private let report: @Sendable (StorageError) -> Void
