@@ -191,7 +191,6 @@ package final class SimulatedHost: NodeHost {
       return scheduleRedial(of: peer)
     }
     state.withLock { $0.links[peer]?.host = other }
-    stallLink(to: peer, until: world.now + world.messageLatency)
   }
 
   private func scheduleRedial(of peer: NodeID) {
@@ -236,8 +235,6 @@ package final class SimulatedHost: NodeHost {
     }
     let incarnation = state.withLock { $0.incarnation }
     let arrival = max(world.now + world.messageLatency, link.stalledUntil)
-    // Later packets must not overtake this one if the delay decreases.
-    stallLink(to: peer, until: arrival)
     world.schedule(other, at: other.arrival(of: packet, from: arrival), as: .message) { [self] in
       // The network may have been partitioned while the packet was in flight.
       guard world.reachableHost(other.id, from: id) === other else { return }

@@ -36,6 +36,8 @@ package final class SimulatedWorld: Sendable {
     var separated: [(NodeID, NodeID)] = []
     /// The one-way delay of all links in addition to that of a local network, in nanoseconds.
     var networkDelay: UInt64 = 0
+    /// The time by which the messages that were sent with an earlier delay have arrived.
+    var earlierMessagesArrived: UInt64 = 0
     /// The additional duration of each job on a node's writer lane, in nanoseconds.
     var writeDelays: [NodeID: UInt64] = [:]
     var protocolViolation: String?
@@ -76,9 +78,20 @@ package final class SimulatedWorld: Sendable {
   }
   func heal() { state.withLock { ($0.isolated, $0.separated) = ([], []) } }
 
-  /// The one-way delay of a message that is sent now, in nanoseconds.
-  var messageLatency: UInt64 { 100_000 + state.withLock { $0.networkDelay } }
-  func setNetworkDelay(_ delay: UInt64) { state.withLock { $0.networkDelay = delay } }
+  /// The one-way delay of a message that is sent now, in nanoseconds. A message never overtakes one
+  /// that was sent with a longer delay.
+  var messageLatency: UInt64 {
+    100_000 + state.withLock { max($0.now + $0.networkDelay, $0.earlierMessagesArrived) - $0.now }
+  }
+
+  func setNetworkDelay(_ delay: UInt64) {
+    state.withLock { state in
+      state.earlierMessagesArrived = max(
+        state.earlierMessagesArrived, state.now + state.networkDelay)
+      state.networkDelay = delay
+    }
+  }
+
   func writeDelay(of id: NodeID) -> UInt64 { state.withLock { $0.writeDelays[id] ?? 0 } }
   func setWriteDelay(_ delay: UInt64, of id: NodeID) {
     state.withLock { $0.writeDelays[id] = delay }
