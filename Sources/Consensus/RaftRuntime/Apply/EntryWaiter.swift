@@ -69,9 +69,13 @@ package final class ProposalWaiter<Output>: AnyProposalWaiter, @unchecked Sendab
     self.reply = reply
   }
 
-  func succeed(_ output: Output) { if claim() { reply.take()?(.success(output)) } }
-  package override func fail(_ error: ReplicatedLogError) {
-    if claim() { reply.take()?(.failure(error)) }
+  func succeed(_ output: Output) { complete(.success(output)) }
+  package override func fail(_ error: ReplicatedLogError) { complete(.failure(error)) }
+
+  private func complete(_ result: Result<Output, ReplicatedLogError>) {
+    guard claim() else { return }
+    reply?(result)
+    reply = nil
   }
 }
 
@@ -85,8 +89,12 @@ package final class ReadWaiter<Machine>: AnyReadWaiter, @unchecked Sendable {
     self.reply = reply
   }
 
-  func succeed(_ machine: Machine) { if claim() { reply.take()?(.success(machine)) } }
-  package override func fail(_ error: ReplicatedLogError) {
-    if claim() { reply.take()?(.failure(error)) }
+  func succeed(_ machine: Machine) { complete(.success(machine)) }
+  package override func fail(_ error: ReplicatedLogError) { complete(.failure(error)) }
+
+  private func complete(_ result: Result<Machine, ReplicatedLogError>) {
+    guard claim() else { return }
+    reply?(result)
+    reply = nil
   }
 }
