@@ -198,6 +198,20 @@ import Testing
     }
   }
 
+  /// The follower has missed the vote request, and learns of the term from the new leader.
+  @Test func forwardedProposalAwaitsReplyOfRecentLeaderInNewTerm() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    _ = cluster.transferLeadership(1, to: 3)
+    let request = cluster.propose(2)
+    cluster.deliver { $0.to != 2 }
+    cluster.drop { $0.vote != nil }
+    cluster.deliver { $0.from == 3 }
+    #expect(cluster[2].leader == 3 && cluster.outcome(2, request) == nil)
+    cluster.deliver()
+    #expect(cluster.outcome(2, request) == .rejected(.transferring(to: 3)))
+  }
+
   /// A follower rejects proposals until its term is durable. It cannot send messages before then,
   /// so accepted proposals would fill its memory during a disk stall.
   @Test func followerRejectsProposalsUntilTermIsDurable() throws {

@@ -40,7 +40,10 @@ extension RaftCore {
 
   private func showsPreviousLeaderIsRunning(_ envelope: Envelope) -> Bool {
     if case .vote(let request) = envelope.message, request.isTransfer { return true }
+    // This node may have missed the vote request of a transfer, but still have heard from the
+    // previous leader within the last election timeout.
     return server.forwardedProposals.wereSent(to: envelope.from)
+      || server.now < server.voteLeaseDeadline
   }
 
   /// Handles a message from an earlier term. Stale leaders and candidates receive a reply with the
