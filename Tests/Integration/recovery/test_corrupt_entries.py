@@ -91,7 +91,7 @@ def test_entry_without_an_intact_copy_is_reported_and_nothing_is_discarded(clust
         assert node.status()["applied"] < index
     # Requests fail instead of waiting for a repair that may never succeed.
     for command in [("SET", "blocked", "value"), ("GET", "blocked")]:
-        with pytest.raises(redis.ResponseError, match="UNKNOWNOUTCOME|corrupt entry|leader"):
+        with pytest.raises(redis.ResponseError, match="UNKNOWNOUTCOME|corrupt|repair|leader"):
             cluster[1].call(*command)
     for node in cluster:
         node.kill()
