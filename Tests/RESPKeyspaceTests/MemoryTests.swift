@@ -119,6 +119,23 @@ import Testing
     for case .deferred(_, let subset) in detached { #expect(subset.usedBytes < 51_000) }
   }
 
+  @Test func pendingStreamReadIsChargedForTheEntireStream() throws {
+    var keyspace = Keyspace()
+    let appends = Array(repeating: command("XADD s * f", valueBytes: 10_000), count: 10)
+    let reads = ["XRANGE s - + COUNT 1", "XREAD COUNT 1 STREAMS s 0"].map { command($0) }
+    let pending = try keyspace.apply(Transaction(time: 1, requests: appends + reads))
+    #expect((100_000..<110_000).contains(PendingReply.retainedBytes(of: pending.map(\.detached))))
+  }
+
+  @Test func flushOfLargeKeyspaceLeavesCopiesIntact() throws {
+    var keyspace = Keyspace()
+    try run((0..<100_000).map { command("SET \($0) v") }, on: &keyspace)
+    let copy = keyspace
+    try run([command("FLUSHALL"), command("SET 0 w")], on: &keyspace)
+    #expect(keyspace.count == 1 && keyspace.usedBytes < 300)
+    #expect(copy.count == 100_000 && copy.replies(to: [command("GET 0")]) == [.bulk("v")])
+  }
+
   @Test func largeValuesAreSplitAcrossSnapshotRecords() throws {
     var keyspace = Keyspace()
     for line in Array(repeating: "APPEND k", count: 3) + Array(repeating: "XADD s * f", count: 3) {

@@ -31,7 +31,12 @@ package struct Keyspace: Sendable {
   package var count: Int { values.count }
 
   /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.
-  mutating func removeAll() { (values, usedBytes) = ([:], 0) }
+  mutating func removeAll() {
+    if count >= BackgroundRelease.countMin {
+      BackgroundRelease.release(exchange(&values, with: [:]))
+    }
+    (values, usedBytes) = ([:], 0)
+  }
 
   subscript(key: [UInt8]) -> StoredValue? {
     get { values[key] }
@@ -63,9 +68,9 @@ package struct Keyspace: Sendable {
     return result
   }
 
-  /// Removes all keys and sessions.
+  /// Removes all keys and sessions, and frees them before it returns.
   package mutating func reset() {
-    removeAll()
+    (values, usedBytes) = ([:], 0)
     sessions = SessionTable()
   }
 

@@ -36,7 +36,8 @@ extension PendingReply {
     }
   }
 
-  /// Returns the memory that `detached` replies of one transaction keep alive, excluding streams.
+  /// Returns the memory that `detached` replies of one transaction keep alive. A read keeps its
+  /// entire stream alive, even if it returns only a few entries.
   package static func retainedBytes(of pending: [PendingReply]) -> Int {
     // The deferred reads of a transaction see the same state, so they share the value of a key.
     var keys: Set<[UInt8]> = []
@@ -46,8 +47,8 @@ extension PendingReply {
       case .exec(let items): return items.reduce(0) { $0 + bytes(of: $1) }
       case .deferred(let read, let keyspace):
         return Command.read(read).keys.reduce(0) { total, key in
-          let value = keys.insert(key).inserted ? try? keyspace.string(key) : nil
-          return total + 128 + key.count + (value?.count ?? 0)
+          let value = keys.insert(key).inserted ? keyspace[key] : nil
+          return total + 128 + key.count + (value?.memoryBytes ?? 0)
         }
       }
     }

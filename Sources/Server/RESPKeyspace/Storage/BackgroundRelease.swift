@@ -1,0 +1,22 @@
+import Dispatch
+import Synchronization
+
+/// Frees large values on a background thread, like Redis's lazy freeing.
+///
+/// Freeing millions of keys takes seconds, during which the state machine would count as stalled.
+/// The values are no longer part of the keyspace, so no command can observe the delay.
+final class BackgroundRelease: Sendable {
+  /// The number of keys from which a keyspace is worth handing over.
+  static let countMin = 100_000
+  private static let queue = DispatchQueue(label: "raftlog.release")
+
+  /// Holds the only reference, so that the caller cannot end up releasing it last.
+  private let value: Mutex<(any Sendable)?>
+
+  private init(_ value: consuming any Sendable) { self.value = Mutex(value) }
+
+  static func release(_ value: consuming any Sendable) {
+    let holder = BackgroundRelease(value)
+    queue.async { holder.value.withLock { $0 = nil } }
+  }
+}
