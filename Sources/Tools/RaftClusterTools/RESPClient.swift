@@ -14,6 +14,9 @@ package struct ClientError: Error, Sendable, CustomStringConvertible {
   /// Whether a password or a certificate is missing or was rejected, so that a retry cannot help.
   package let isDenied: Bool
 
+  /// The description of a connection that ended without a reply or a TLS error.
+  package static let noReply = "the connection closed or timed out before the reply"
+
   package init(_ description: String, wasSent: Bool = false, isDenied: Bool = false) {
     self.isDenied = isDenied
     self.description = description
@@ -167,7 +170,7 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
     replyTimer?.cancel()
     // Only a failed handshake proves that the node received no request.
     let wasSent = (tlsFailure?.kind ?? .other) == .other
-    let error = failure("the connection closed or timed out before the reply", wasSent: wasSent)
+    let error = failure(ClientError.noReply, wasSent: wasSent)
     for request in pending { request.promise.fail(error) }
     pending = []
   }

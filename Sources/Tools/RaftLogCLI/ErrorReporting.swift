@@ -27,6 +27,7 @@ private func report(_ error: any Error, _ lines: inout [String]) -> ExitStatus {
   switch error {
   case let error as CommandFailure:
     lines.append("raftlog: \(error.message)")
+    lines += error.details.map { "  \($0)" }
     return error.status
   case let error as OutputError:
     if error.isBrokenPipe { Program.terminateOnBrokenPipe() }

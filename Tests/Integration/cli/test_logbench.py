@@ -152,6 +152,7 @@ def test_cost_fails_when_the_budget_is_exceeded():
     Path("budget").write_text("record syncs 0.5\n")
     result = logbench("cost --only record --budget budget", FAILURE)
     assert has_line(result.stderr, r"[\d.]+ syncs.* 0\.5000")
+    assert "cost budget exceeded\n  " in result.stderr
 
 
 @pytest.mark.extended

@@ -125,3 +125,12 @@ def test_tls_error_after_request_reports_unknown_outcome():
                     break
                 client.sendall(b"$13\r\nrole:leader\r\n\r\n")
     assert re.search("TLS: .*may have been applied", Path("error").read_text())
+
+
+def test_commands_without_tls_suggest_it(cluster):
+    at = ["--at", cluster.start(size=1)[1].client_address]
+    for command in ("status", "scrub"):
+        for password in (None, "secret"):
+            env = {"COLUMNS": 200, "RAFTLOG_REQUIREPASS": password}
+            result = raftlog(command, *at, env=env, status=Exit.IO_ERROR)
+            assert "pass --tls-ca" in result.stdout + result.stderr

@@ -74,3 +74,8 @@ def test_password_allows_network_addresses_with_warning_about_peer_port(node):
     everywhere = dict.fromkeys(LISTENERS, "0.0.0.0")
     log = log_of_run(node, *arguments(node, **everywhere), "--requirepass", "secret")
     assert "peer port is unauthenticated" in log and "client port" not in log
+
+
+def test_admin_password_does_not_replace_the_client_password(node):
+    command = [*arguments(node, client="0.0.0.0"), "--admin-password", "secret"]
+    assert "nor a client password (--requirepass)" in raftlog(*command, status=Exit.USAGE).stderr

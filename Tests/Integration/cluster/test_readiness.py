@@ -3,14 +3,17 @@
 import contextlib
 import json
 import os
+import pty
 import resource
 import socket
+from pathlib import Path
 
 import pytest
+import redis
 
 from harness.cluster import HOST, Node, client_addresses
 from harness.faults import SlowDisk
-from harness.process import Exit, raftlog
+from harness.process import TIMEOUT, Exit, raftlog, spawn
 from harness.resp import Connection, encode
 
 
@@ -114,6 +117,8 @@ def test_status_reports_a_killed_follower_of_an_idle_cluster(cluster):
     def check():
         table = raftlog("status", "--at", client_addresses(cluster), status=Exit.RECOVERABLE)
         assert f"node {follower.id} is not responding" in table.stdout
+        rows = raftlog("members", "--at", client_addresses(cluster)).lines
+        assert "not responding" in rows[follower.id]
 
     cluster.retry_on_election(check)
     cluster.stop()
@@ -182,3 +187,54 @@ def test_node_waits_for_a_descriptor_instead_of_halting(cluster, inject):
     assert node.call("SET", "key", "value") == "OK"
     cluster.stop_and_verify()
     assert node.stderr.count("waiting for a file descriptor") == 1
+
+
+@pytest.mark.parametrize("option, code", [("--maxmemory", "OOM"), ("--log-max", "MISCONF")])
+def test_status_notes_a_limit_that_rejects_writes(cluster, option, code):
+    node = cluster.start(option, "8MB", "--snapshot-every", "off", size=1)[1]
+
+    def table():
+        return raftlog("status", "--at", node.client_address).stdout
+
+    def is_noted():
+        with pytest.raises(redis.ResponseError, match="maxmemory|MISCONF"):
+            for _ in range(200):
+                node.call("SET", os.urandom(8), os.urandom(128 << 10))
+        return code in table()
+
+    def is_cleared():
+        node.try_call("RAFT", "SNAPSHOT")
+        return code not in table()
+
+    assert code not in table()
+    cluster.wait_until(is_noted, "the table has a note")
+    node.call("FLUSHALL")
+    cluster.wait_until(is_cleared, "the note disappears")
+    cluster.stop()
+
+
+def test_members_prints_details_on_lines_and_escapes_the_reply():
+    with socket.create_server((HOST, 0)) as server:
+        server.settimeout(TIMEOUT)
+        at = f"{HOST}:{server.getsockname()[1]}"
+        command = spawn("raftlog", "members", "--at", at, stderr="error")
+        with server.accept()[0] as connection:
+            connection.recv(4096)
+            connection.sendall(b"-NOAUTH line\nbreak\r\n")
+            assert command.wait(TIMEOUT) == Exit.IO_ERROR
+    summary, detail = Path("error").read_text().splitlines()
+    assert summary == "raftlog: access denied"
+    assert detail.startswith(rf"  {at}: NOAUTH line\nbreak")
+
+
+@pytest.mark.extended
+def test_members_says_on_a_terminal_that_it_waits_for_a_leader(cluster):
+    address = Node(cluster, 1).client_address
+    primary, secondary = pty.openpty()
+    with open(primary, "rb", buffering=0) as terminal, open(secondary, "wb") as stderr:
+        raftlog("members", "--at", address, stderr=stderr, status=Exit.IO_ERROR)
+        output = b""
+        while b"cannot connect" not in output:
+            output += terminal.read(4096)
+    assert b"waiting for a leader" in output
+    assert f"is running\r\n  {address}: cannot connect".encode() in output

@@ -91,3 +91,18 @@ def test_entry_count_triggers_snapshot(node):
         assert node.call("SET", f"key{number}", "value") == "OK"
     wait_until(lambda: any(node.log.path.glob("snapshot-[1-9]*")), "a snapshot exists")
     node.stop()
+
+
+def test_unknown_variable_is_logged_without_its_value(node):
+    ignored = {"RAFTLOG_SERVICE_HOST": HOST, "RAFTLOG_PEERS_PORT_7001_TCP": "tcp://10.0.0.1:7001"}
+    serve(node, env={"RAFTLOG_REQUIRE_PASS": "hunter2", "RAFTLOG_LOG_LEVEL": "info", **ignored})
+    node.stop()
+    assert "name=RAFTLOG_REQUIRE_PASS" in node.stderr
+    assert not any(text in node.stderr for text in ["hunter2", "RAFTLOG_LOG_LEVEL", *ignored])
+
+
+def test_small_log_max_is_reported_with_a_usable_minimum(node):
+    error = raftlog("serve", "--data", node.log, "--log-max", "1MB", status=Exit.USAGE).stderr
+    assert "--log-max to at least 7MB" in error
+    serve(node, "--log-max", "7MB")
+    node.stop()

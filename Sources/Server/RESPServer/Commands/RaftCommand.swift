@@ -52,7 +52,9 @@ enum RaftCommand {
     guard arguments.isAtEnd else { throw .syntax }
   }
 
-  func execute(on log: ReplicatedStateMachine<KeyspaceMachine>) async -> Reply {
+  func execute(on log: ReplicatedStateMachine<KeyspaceMachine>, usage: KeyspaceUsage?) async
+    -> Reply
+  {
     do throws(ReplicatedLogError) {
       switch self {
       case .snapshot: return .integer(Int64(try await log.takeSnapshot()))
@@ -70,7 +72,8 @@ enum RaftCommand {
             "CLUSTERDOWN this node is not a cluster member yet; check that all nodes in --peers, "
               + "or at least one node in --join, are running")
         }
-        return describe(status, storage, await log.readiness())
+        let isMemoryFull = (usage?.bytes ?? 0) > (log.stateBytesMax ?? .max)
+        return describe(status, storage, await log.readiness(), isMemoryFull: isMemoryFull)
       }
       return .ok
     } catch {
@@ -78,9 +81,11 @@ enum RaftCommand {
     }
   }
 
-  private func describe(_ status: Status, _ storage: StorageStatus, _ readiness: Readiness) -> Reply
-  {
-    switch self {
+  private func describe(
+    _ status: Status, _ storage: StorageStatus, _ readiness: Readiness, isMemoryFull: Bool
+  ) -> Reply {
+    let memory = [("memory_full", isMemoryFull ? "yes" : "no")]
+    return switch self {
     case .members:
       .array(
         status.configuration.configuration.members.map {
@@ -89,8 +94,10 @@ enum RaftCommand {
     case .leader: status.leader.map { .integer(Int64($0)) } ?? .null
     default:
       .text(
-        (status.infoFields + readiness.statusFields + storage.infoFields).map { "\($0):\($1)\r\n" }
-          .joined())
+        (status.infoFields + readiness.statusFields + memory + storage.infoFields).map {
+          "\($0):\($1)\r\n"
+        }
+        .joined())
     }
   }
 }
@@ -156,7 +163,7 @@ extension StorageStatus {
     let files = damagedFiles.map {
       "file=\($0.name),state=\($0.state.rawValue),entries=\($0.entries),fault=\($0.fault)"
     }
-    return [("unrepaired", "\(unrepairedFileCount)")]
+    return [("disk_full", isDiskFull ? "yes" : "no"), ("unrepaired", "\(unrepairedFileCount)")]
       + files.enumerated().map { ("damage\($0)", $1) }
   }
 }

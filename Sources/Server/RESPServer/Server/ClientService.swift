@@ -61,7 +61,7 @@ package final class ClientService: Sendable {
 
   func execute(_ request: ServerRequest, lastWriteIndex: LogIndex) async -> Reply {
     switch request {
-    case .raft(let command): await command.execute(on: log)
+    case .raft(let command): await command.execute(on: log, usage: options.keyspaceUsage)
     case .info(let sections): await .text(report().formatSections(sections))
     case .waitForReplicas(let count, let timeout):
       await .integer(

@@ -28,6 +28,8 @@ package struct ServerOptions: Sendable {
   package var version = ""
   /// Samples the process for `INFO`. Without it, `INFO` omits the fields that describe the process.
   package var processStatistics: (@Sendable () -> ProcessStatistics)?
+  /// The size of the keyspace, which `RAFT STATUS` reads without waiting for the state machine.
+  package var keyspaceUsage: KeyspaceUsage?
   /// The node's `stateBytesMax`, which `ClientService` copies here for `CONFIG GET` and `INFO`.
   var maxmemory: Int?
 

@@ -117,8 +117,14 @@ struct AdminClient: Sendable {
       }
       return NodeStatusReport(node: node, result: .success(fields))
     } catch {
-      return NodeStatusReport(node: node, result: .failure(error))
+      return NodeStatusReport(node: node, result: .failure(addingTLSHint(to: error)))
     }
+  }
+
+  /// Adds a remedy if the node may require TLS. Such a node closes plaintext connections silently.
+  func addingTLSHint(to error: ClientError) -> ClientError {
+    guard tls == nil, error.description == ClientError.noReply else { return error }
+    return ClientError("\(error) (if the node uses TLS, pass --tls-ca)", wasSent: error.wasSent)
   }
 
   /// Sends one command over a new connection, authenticating first if a password is set.

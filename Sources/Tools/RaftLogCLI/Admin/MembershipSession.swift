@@ -26,9 +26,10 @@ struct MembershipSession {
     var fields: [String: String]
 
     var row: [String] {
-      [
+      let lag = fields["responsive"] == "no" ? "not responding" : fields["lag"] ?? "leader"
+      return [
         "\(id)", fields["address"] ?? "-", fields["suffrage"] ?? "-",
-        fields["lag"] ?? "leader", fields["client"] ?? "-",
+        lag, fields["client"] ?? "-",
       ]
     }
   }
@@ -116,6 +117,7 @@ struct MembershipSession {
 
   private func findLeader() throws -> (node: PeerAddress, fields: [String: String]) {
     let deadline = ContinuousClock.now + Self.leaderTimeout
+    let progress = ProgressLine("waiting for a leader")
     while true {
       let reports = blocking { await client.fetchStatuses(untilLeader: true) }
       if let i = reports.firstIndex(where: { $0["role"] == "leader" }),
@@ -126,15 +128,16 @@ struct MembershipSession {
       let errors = reports.compactMap { node in node.error.map { "\(node.address): \($0)" } }
       // Waiting cannot help if no node has answered and the credentials are wrong.
       if errors.count == reports.count, reports.contains(where: { $0.error?.isDenied == true }) {
-        throw CommandFailure(.ioError, errors.joined(separator: "\n  "))
+        throw CommandFailure(.ioError, "access denied", details: errors)
       }
       guard ContinuousClock.now < deadline else {
         let reportedLeader = reports.compactMap { $0["leader"] }.first { $0 != "none" }
         let summary =
           reportedLeader.map { "the leader, node \($0), is unreachable; list its address in --at" }
           ?? "no leader found; check that a majority of the voters is running"
-        throw CommandFailure(.ioError, ([summary] + errors).joined(separator: "\n  "))
+        throw CommandFailure(.ioError, summary, details: errors)
       }
+      progress.show("\(max((deadline - .now).components.seconds, 0)) s remaining")
       Pause.milliseconds(100)
     }
   }

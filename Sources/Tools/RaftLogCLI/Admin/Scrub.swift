@@ -29,7 +29,11 @@ struct Scrub: ParsableCommand {
       for node in client.nodes {
         let name = node.address
         let reply = try blocking { () async throws(ClientError) in
-          try await client.send(["RAFT", "SCRUB"], to: node, timeout: nil)
+          do throws(ClientError) {
+            return try await client.send(["RAFT", "SCRUB"], to: node, timeout: nil)
+          } catch {
+            throw client.addingTLSHint(to: error)
+          }
         }
         guard case .array(let counts) = reply, counts.count == 2,
           case .integer(let segments) = counts[0], case .integer(let repaired) = counts[1]

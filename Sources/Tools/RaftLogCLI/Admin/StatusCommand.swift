@@ -22,8 +22,8 @@ struct StatusCommand: ParsableCommand {
                      cannot become leader until it has caught up
         LAG          the highest LAST of all listed nodes minus this node's LAST
 
-      The reasons why nodes are not ready, unresponsive members, and damaged files with the state \
-      of their repair are listed below the table.
+      The reasons why nodes are not ready, full memory or disks, unresponsive members, and damaged \
+      files with the state of their repair are listed below the table.
 
       FIRST, LAST and APPLIED are omitted as needed to fit the terminal. Without a terminal, the \
       width is $COLUMNS or 80. Scripts should use the RAFT STATUS command.

@@ -56,7 +56,8 @@ struct StatusTable {
     return notes.isEmpty ? lines : lines + [""] + notes
   }
 
-  /// Describes why a node is not ready, and the members that do not respond to it as their leader.
+  /// Describes why a node is not ready or rejects writes, and the members that do not respond to it
+  /// as their leader.
   private static func problems(of node: NodeStatusReport) -> [String] {
     let fields = (try? node.result.get()) ?? [:]
     let silent = fields.filter {
@@ -66,8 +67,24 @@ struct StatusTable {
     let unready = node["reason"].map {
       ["node \(node["id"] ?? "-") is not ready (\($0)): \(node["detail"] ?? "")"]
     }
-    return (unready ?? []) + silent.map { "node \($0) is not responding to the leader" }
+    let full = limits.filter { node[$0.field] == "yes" }.map {
+      "node \(node["id"] ?? "-") \($0.note)"
+    }
+    return (unready ?? []) + full + silent.map { "node \($0) is not responding to the leader" }
   }
+
+  /// The notes for the limits at which a node stays ready but rejects writes.
+  private static let limits: [(field: String, note: String)] = [
+    (
+      "memory_full",
+      "is over --maxmemory: writes that add data fail with OOM; delete data or raise the limit"
+    ),
+    (
+      "disk_full",
+      "has a full disk or log: writes that need its space fail with MISCONF; delete data, free "
+        + "disk space or raise --log-max"
+    ),
+  ]
 
   private typealias Damage = (
     file: Substring, state: Substring, entries: Substring, fault: Substring

@@ -57,8 +57,9 @@ final class ExposurePolicy: BindPolicy {
     let failure = CommandFailure(
       .usage,
       "the \(kind) address \(address.hostAndPort) is not a loopback address, and the node has "
-        + "neither TLS nor a password; set --tls-cert, --tls-key and --tls-ca, set --requirepass, "
-        + "or pass --insecure (RAFTLOG_INSECURE=1) on a trusted network")
+        + "neither TLS nor a client password (--requirepass); set --tls-cert, --tls-key and "
+        + "--tls-ca, set --requirepass, or pass --insecure (RAFTLOG_INSECURE=1) on a trusted "
+        + "network")
     lastRefusal.withLock { $0 = failure }
     throw NodeError(code: .invalidOptions, message: failure.message)
   }

@@ -51,7 +51,11 @@ struct Serve: ParsableCommand {
       // The default `RLIMIT_NOFILE` is often far lower than the system allows.
       _ = raftlog_raise_descriptor_limit()
       settings.server?.limitClients(to: DescriptorBudget.current.clients)
-      let session = try ServeSession(settings, input, log.makeLogger(), proposesInput: stdin)
+      let logger = log.makeLogger()
+      for name in SettingsReader.unknownVariables {
+        logger.warning("ignoring unknown environment variable", metadata: ["name": "\(name)"])
+      }
+      let session = try ServeSession(settings, input, logger, proposesInput: stdin)
       try session.run()
       return .clean
     } reportingWith: {

@@ -59,7 +59,9 @@ struct ServeSession: Sendable {
     let exposure = try ExposurePolicy(settings, logger: logger)
     let host = try node.prepare { try configuration.makeHost(bindPolicy: exposure) }
     self.exposure = exposure
-    server = settings.server.map { RESPServer(node, on: host, $0, logger: host.logger) }
+    var serverOptions = settings.server
+    serverOptions?.keyspaceUsage = usage
+    server = serverOptions.map { RESPServer(node, on: host, $0, logger: host.logger) }
     let monitor = NodeMonitor(node, metrics)
     adminEndpoint = settings.adminAddress.map { address in
       let server = AdminHTTPServer(on: host) { path in

@@ -8,6 +8,12 @@ import RaftLogToolSupport
 import RaftNode
 import RaftTransport
 
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
 /// The validated settings of `raftlog serve`.
 ///
 /// Values from the command line, the environment and the configuration file use the same parsers.
@@ -61,6 +67,7 @@ struct ServeSettings {
     }
     adminAddress = try sources.address("metrics")
     node.engine.bytesMax = try sources.size("log-max")
+    try Self.checkLogMax(sources, in: node.engine)
     let maxmemory = try sources.size("maxmemory") ?? memory.keyspaceBytes
     node.stateBytesMax = maxmemory > 0 ? maxmemory : nil
     node.snapshots = try Self.snapshotPolicy(sources)
@@ -106,6 +113,21 @@ struct ServeSettings {
       throw CommandFailure(
         .usage, "\(name) applies only to Redis clients; set --client or remove \(name)")
     }
+  }
+
+  /// Reports a quota that the engine would reject, with the lowest valid number of megabytes.
+  private static func checkLogMax(_ sources: SettingsReader, in engine: EngineOptions) throws {
+    func isValid(_ bytes: Int) -> Bool {
+      var engine = engine
+      engine.bytesMax = bytes
+      return (try? engine.validate()) != nil
+    }
+    guard let bytes = engine.bytesMax, !isValid(bytes),
+      let minimum = (1...1000).first(where: { isValid($0 * 1_000_000) })
+    else { return }
+    throw CommandFailure(
+      .usage,
+      "log-max: '\(sources["log-max"] ?? "")' is too small; set --log-max to at least \(minimum)MB")
   }
 
   private static func setTimeouts(_ sources: SettingsReader, in raft: inout RaftOptions) throws {
@@ -226,6 +248,18 @@ struct SettingsReader {
       values[String(parts[0])] = parts[1].unquoted
     }
     return EnvironmentVariablesProvider(environmentVariables: values).prefixKeys(with: "raftlog")
+  }
+
+  /// The `RAFTLOG_` variables in the environment that are not settings and may be misspelled.
+  static var unknownVariables: [String] {
+    let known = (ServeOptions.names + ["config"]).map(variableName)
+    // Kubernetes adds variables such as RAFTLOG_SERVICE_HOST and RAFTLOG_PEERS_PORT_7001_TCP for
+    // each service. The other words occur in the variables for building and testing this package.
+    let foreignWords: Set<Substring> = ["SERVICE", "PORT", "BIN", "TEST", "WARNINGS"]
+    return ProcessInfo.processInfo.environment.keys.filter {
+      $0.hasPrefix("RAFTLOG_") && !known.contains($0)
+        && foreignWords.isDisjoint(with: $0.split(separator: "_"))
+    }.sorted()
   }
 
   /// Converts an option name such as `tls-ca` to a variable name such as `RAFTLOG_TLS_CA`.

@@ -5,10 +5,13 @@ import SystemPackage
 package struct CommandFailure: Error {
   package let status: ExitStatus
   package let message: String
+  /// Further lines to print below the message. Line breaks within a line are escaped.
+  package let details: [String]
 
-  package init(_ status: ExitStatus, _ message: String) {
+  package init(_ status: ExitStatus, _ message: String, details: [String] = []) {
     self.status = status
     self.message = message
+    self.details = details
   }
 
   package init(_ error: StorageError) {

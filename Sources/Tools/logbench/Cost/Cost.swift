@@ -44,8 +44,7 @@ struct Cost: ParsableCommand {
       }
       report.progress("")
       guard violations.isEmpty else {
-        throw BudgetError(
-          description: "cost budget exceeded\n" + violations.joined(separator: "\n"))
+        throw BudgetError(description: "cost budget exceeded", violations: violations)
       }
     }
   }

@@ -50,4 +50,6 @@ struct CostBudget {
 
 struct BudgetError: Error, CustomStringConvertible {
   let description: String
+  /// The exceeded limits, to print one per line.
+  var violations: [String] = []
 }

@@ -131,6 +131,7 @@ func reportingErrors(_ body: () throws -> Void) throws {
     // If the reader closed the output pipe, exit without a message.
     if let error = error as? OutputError, error.isBrokenPipe { Program.terminateOnBrokenPipe() }
     StandardError.line("logbench: \(error)")
+    for line in (error as? BudgetError)?.violations ?? [] { StandardError.line("  \(line)") }
     throw ExitCode.failure
   }
 }
