@@ -38,20 +38,6 @@ public protocol StorageDirectory: AnyObject, Sendable {
 extension StorageDirectory {
   /// Always `UInt64.max`. This default suits directories that cannot measure their free space.
   public var freeBytes: UInt64 { .max }
-
-  /// Returns the number of bytes that the directory's files could occupy: their current size plus
-  /// the free space. Unlike the free space, the result does not change as these files change.
-  ///
-  /// If at least `ample` bytes are free, the result is the free space, which avoids a listing.
-  package func measureCapacity(ample: Int) -> Int? {
-    let free = freeBytes
-    guard free < ample else { return Int(clamping: free) }
-    guard let files = try? list() else { return nil }
-    // Take the larger of two measurements, because a file may be deleted during the listing.
-    return files.reduce(Int(min(max(free, freeBytes), UInt64(ample)))) {
-      $0 + min($1.size, 1 << 48)
-    }
-  }
 }
 
 /// The mode in which a file is opened.

@@ -182,7 +182,7 @@ extension DirectoryEvidence {
 
     /// Returns whether `name` is a temporary or preallocated file of the log. The match is exact
     /// because recovery deletes these files, and a similar name may belong to a user's file.
-    static func isTemporary(_ name: String) -> Bool {
+    package static func isTemporary(_ name: String) -> Bool {
       name == ManifestHeader.temporaryName || name == VoteFile.temporaryName
         || name == WatermarkRecord.temporaryName || name == bootstrapTemporary
         || isPreallocated(name) || isTemporarySegment(name)

@@ -1,0 +1,28 @@
+import LogFormat
+package import LogIO
+import LogRecovery
+
+extension StorageDirectory {
+  /// Returns the number of bytes that the node's files could occupy: their current size plus the
+  /// free space. Unlike the free space, the result does not change as these files change.
+  ///
+  /// Other files in the directory, such as a core dump, do not count, because the node cannot reuse
+  /// their space. If at least `ample` bytes are free, the result is the free space, which avoids a
+  /// listing.
+  package func measureCapacity(ample: Int) -> Int? {
+    let free = freeBytes
+    guard free < ample else { return Int(clamping: free) }
+    guard let files = try? list() else { return nil }
+    // Take the larger of two measurements, because a file may be deleted during the listing.
+    return files.reduce(Int(min(max(free, freeBytes), UInt64(ample)))) {
+      $0 + (isNodeFile($1.name) ? min($1.size, 1 << 48) : 0)
+    }
+  }
+}
+
+private func isNodeFile(_ name: String) -> Bool {
+  SegmentName(name) != nil || SnapshotName(name) != nil
+    || DirectoryEvidence.FileNames.isAuxiliaryFile(name)
+    || DirectoryEvidence.FileNames.isTemporary(name)
+    || name.hasPrefix("snapshot.") && name.hasSuffix(".tmp")
+}
