@@ -56,7 +56,9 @@ extension Node {
     let boundary = snapshots.newest?.boundary.index ?? 0
     let first = engine.manifest.segments.last { $0.firstIndex <= boundary + 1 }
     let laterSegments = first?.end.map { engine.bytes(after: $0.index) } ?? 0
-    return min(max(schedule.bytesSinceSnapshot, laterSegments), liveLogBytes)
+    let unwritten = engine.unwrittenBytes
+    return min(
+      max(schedule.bytesSinceSnapshot, laterSegments + unwritten), liveLogBytes + unwritten)
   }
 
   /// False if the state is small and all entries since the last boundary are still retained.
@@ -115,7 +117,10 @@ extension Node {
       report(.diskFull(Self.error(exhausting: isQuotaFull ? quota : disk, isQuota: isQuotaFull)))
     }
     // On the disk, an entry also needs space in the next snapshot.
-    let limit = isDiskFull ? 0 : min(quota.available, disk.available / 2, Layout.entryBytesMax)
+    let room = min(quota.available, disk.available / 2)
+    // The limit applies to each proposal, so it excludes the growth until the next check.
+    if !isDiskFull { space.bytesUntilCheck = max(1, min(space.bytesUntilCheck, room / 8)) }
+    let limit = isDiskFull ? 0 : max(1, min(room - space.bytesUntilCheck, Layout.entryBytesMax))
     if limit != space.growthLimit {
       if space.growthLimit == 0 { report(.diskSpaceAvailable) }
       space.growthLimit = limit

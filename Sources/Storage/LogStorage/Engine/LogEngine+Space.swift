@@ -3,9 +3,15 @@ import LogFormat
 // Lets a cluster node control how much space the log occupies beyond its entries.
 extension LogEngine {
   /// The space that the log needs in addition to its written entries: the reserve, the metadata and
-  /// the queued writes.
+  /// the unwritten entries.
   package var overheadBytes: Int {
-    reserve.bytes + manifestWriter.diskBytes + 2 * Layout.voteFile + queue.pendingBytes
+    reserve.bytes + manifestWriter.diskBytes + 2 * Layout.voteFile + unwrittenBytes
+  }
+
+  /// The size of the entries that are queued or being written.
+  package var unwrittenBytes: Int {
+    guard case .busy(_, .frame(let write, _, _, _)) = writer else { return queue.pendingBytes }
+    return queue.pendingBytes + write.bytes.count
   }
 
   /// Holds back `bytes` of disk space in a file, or releases that space if `bytes` is 0.
