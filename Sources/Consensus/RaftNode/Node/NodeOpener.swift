@@ -165,6 +165,7 @@ package enum NodeOpener {
     }
     try recovery?.snapshots.quarantineCorruptSnapshots(in: directory)
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
+    engine.exemptNextSegmentFromQuota()
     let snapshot = recovery?.snapshot
     if let info = snapshot?.info { try completeInstallation(info, &engine, directory) }
     for warning in engine.drainWarnings() { reporter.report(warning: warning) }

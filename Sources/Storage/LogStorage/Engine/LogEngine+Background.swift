@@ -42,7 +42,7 @@ extension LogEngine {
     // Return early to avoid computing `remainingQuota`, which iterates over all segments. This
     // method is called for most writes.
     guard allocator.canRequestAhead else { return }
-    allocator.requestAhead(allowance: remainingQuota)
+    allocator.requestAhead(allowance: segmentAllowance)
   }
 
   /// Returns the preallocated segment if it can hold a batch of `bytes`.
@@ -63,7 +63,7 @@ extension LogEngine {
     if let segment = allocator.preallocated, segment.bytes >= neededBytes { return segment }
     discardPreallocatedSegment()
     let minimumBytes = Layout.roundUpToPage(neededBytes)
-    let allowance = freesSpace ? max(remainingQuota, minimumBytes) : remainingQuota
+    let allowance = freesSpace ? max(segmentAllowance, minimumBytes) : segmentAllowance
     if allocator.requestNow(minimumBytes: minimumBytes, allowance: allowance) { return nil }
     // Before failing, try to free space by dropping the segments that recovery replaced with a
     // copy. That is allowed only after a new frame has been synced to the active segment.
@@ -85,6 +85,9 @@ extension LogEngine {
 
   /// The number of bytes by which the log may grow before it exceeds its quota.
   var remainingQuota: Int { options.bytesMax.map { $0 - diskBytes } ?? Int.max }
+
+  /// The size of the largest segment that the quota allows.
+  private var segmentAllowance: Int { max(remainingQuota, allocator.exemptBytes) }
 
   // MARK: Reserve
 

@@ -23,6 +23,12 @@ extension LogEngine {
   /// Limits the size of new segments, but not to less than the initial size.
   package mutating func limitSegments(toBytes bytes: Int) { allocator.limit(toBytes: bytes) }
 
+  /// Lets the next segment exceed the quota, if it has the initial size.
+  ///
+  /// A log can exceed its quota when it opens, because the quota was lowered. Before a node can
+  /// compact that log, it must commit an entry and end the active segment.
+  package mutating func exemptNextSegmentFromQuota() { allocator.exemptNextSegment() }
+
   /// Returns preallocated space to the file system, and ends the active segment so that compaction
   /// can delete it. The log continues in a segment of the initial size.
   package mutating func releaseUnusedSpace() { needsSpaceRelease = true }

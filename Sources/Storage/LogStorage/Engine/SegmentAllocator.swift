@@ -35,6 +35,8 @@ struct SegmentAllocator: ~Copyable {
   private let segmentBytesMax: Int
   /// A further limit that follows the capacity of the disk.
   private var bytesLimit = Int.max
+  /// The size up to which the next segment is exempt from the quota.
+  private(set) var exemptBytes = 0
   private var lastSequence: UInt64
   private var random: SplitMix64
 
@@ -82,6 +84,9 @@ struct SegmentAllocator: ~Copyable {
 
   /// Resets the size of the next segment to `initialSegmentBytes`.
   mutating func resetGrowth() { nextSegmentBytes = initialSegmentBytes }
+
+  /// Exempts the next segment from the quota, if it has the initial size.
+  mutating func exemptNextSegment() { exemptBytes = initialSegmentBytes }
 
   /// Limits the size of later segments, but not to less than `initialSegmentBytes`.
   mutating func limit(toBytes bytes: Int) {
@@ -156,6 +161,7 @@ struct SegmentAllocator: ~Copyable {
   /// Records that the preallocated file has become the active segment.
   mutating func didActivate() {
     state = .idle
+    exemptBytes = 0
     nextSegmentBytes = min(segmentBytesMax, bytesLimit, nextSegmentBytes * 4)
   }
 
