@@ -1,5 +1,6 @@
 import LogBuffers
 import LogFormat
+import LogIO
 import LogStorage
 import Raft
 import RaftLog
@@ -81,6 +82,69 @@ import Testing
     }
     cluster.advance(by: .seconds(3))
     #expect(try fill(cluster) > 5)
+  }
+
+  @Test func foreignFileInDataDirectoryCountsAsUsedSpace() async throws {
+    let cluster = try Blobs.cluster()
+    for key in 0..<10 { try cluster.perform(Blobs.set(key)) }
+    for node in cluster.nodes {
+      try cluster[diskOf: node].open("core", .create).extendWithZeros(to: 4 * Self.capacity)
+    }
+    fillByOtherProcess(cluster, cluster.nodes)
+    for node in cluster.nodes { try #require(try await cluster.isDiskFull(node)) }
+    #expect(try fill(cluster, from: 10) == 10)
+    let node = cluster[try cluster.follower()]
+    try await cluster.run {
+      try await withThrowingDiscardingTaskGroup { group in
+        for key in 0..<10 { group.addTask { try await node.perform(Blobs.delete(key)) } }
+      }
+    }
+    cluster.advance(by: .seconds(3))
+    try cluster.perform(Blobs.set(0))
+  }
+
+  @Test(arguments: [1, 3], [16_000, 40_000])
+  func queuedWritesLeaveSpaceForSnapshot(nodes: Int, bytes: Int) async throws {
+    let cluster = try Blobs.cluster(nodes: nodes)
+    for node in cluster.nodes {
+      cluster[diskOf: node].capacity = Self.capacity
+      cluster.setWriteDelay(.milliseconds(40), of: node)
+    }
+    cluster.advance(by: .seconds(1))
+    let leader = cluster[try cluster.leader()]
+    try await cluster.run {
+      try await withThrowingDiscardingTaskGroup { group in
+        for key in 0..<64 {
+          group.addTask { _ = try? await leader.perform(Blobs.set(key, bytes: bytes)) }
+          try await cluster.sleep(for: .microseconds(500))
+        }
+      }
+    }
+    let keys = try cluster.read(on: cluster.leader()) { $0.values.keys.sorted() }
+    try #require((Self.capacity / 4..<Self.capacity / 2).contains(keys.count * bytes))
+    for key in keys.prefix(keys.count / 3) { try cluster.perform(Blobs.delete(Int(key))) }
+    cluster.advance(by: .seconds(3))
+    for node in cluster.nodes { #expect(try await !cluster.isDiskFull(node)) }
+  }
+
+  /// After an idle period, recovery keeps the active segment. Otherwise it starts a small one.
+  @Test(arguments: [false, true])
+  func quotaCanBeLoweredBelowActiveSegment(wasIdle: Bool) throws {
+    var quota: Int?
+    let cluster = try Blobs.cluster(nodes: 1) {
+      $0.engine.segmentBytes = Self.capacity
+      $0.engine.bytesMax = quota
+    }
+    for key in 0..<60 { try cluster.perform(Blobs.set(key)) }
+    if wasIdle { cluster.advance(by: .seconds(1)) }
+    quota = Self.capacity / 2
+    try cluster.restart(1)
+    cluster.advance(by: .seconds(3))
+    for key in 60..<120 {
+      try cluster.perform(Blobs.set(key))
+      cluster.advance(by: .milliseconds(50))
+    }
+    #expect(try cluster.read(on: 1) { $0.values.count } == 120)
   }
 
   @Test func writesResumeWhenAnotherProcessFreesSpace() throws {
