@@ -59,12 +59,19 @@ struct ReplyBuilder {
     var bytes = PendingReply.retainedBytes(of: rest)
     // A transaction without an index is a remainder, whose memory the client was already charged.
     if index > 0, !reserve(bytes) {
-      rest = rest.map { reply in
+      // The results may fit, because a deferred read of a few entries keeps the entire stream.
+      var results: [PendingReply] = []
+      PendingReply.evaluate(rest, bytesMax: clients.memoryBytesMax / 4) { reply in
+        let size = reply.estimatedSize
+        results.append(.ready(size <= 256 || reserve(size) ? reply : .dropped))
+      }
+      results += rest[results.count...].map { reply in
         guard case .ready(let ready) = reply, ready.estimatedSize <= 256 else {
           return .ready(.dropped)
         }
         return reply
       }
+      rest = results
       bytes = PendingReply.retainedBytes(of: rest)
     }
     output.remainder = .replies(rest, bytes: bytes)
