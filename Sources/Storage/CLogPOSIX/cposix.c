@@ -8,6 +8,7 @@
 #include <signal.h>
 #include <string.h>
 #include <time.h>
+#include <stdio.h>
 #include <sys/file.h>
 #include <sys/resource.h>
 #include <sys/statvfs.h>
@@ -203,6 +204,26 @@ raftlog_resources raftlog_get_resources(void) {
 void raftlog_use_one_malloc_arena(void) {
 #if defined(__GLIBC__)
   mallopt(M_ARENA_MAX, 1);
+#endif
+}
+
+void raftlog_trim_heap(void) {
+#if defined(__GLIBC__)
+  malloc_trim(0);
+#endif
+}
+
+size_t raftlog_describe_heap(uint8_t *buffer, size_t capacity) {
+#if defined(__GLIBC__)
+  FILE *stream = fmemopen(buffer, capacity, "w");
+  if (stream == NULL) return 0;
+  malloc_info(0, stream);
+  fclose(stream);
+  return strnlen((const char *)buffer, capacity);
+#else
+  (void)buffer;
+  (void)capacity;
+  return 0;
 #endif
 }
 

@@ -124,6 +124,57 @@ def test_many_clients_that_do_not_read_cannot_exhaust_memory(cluster, requests):
     cluster.stop()
 
 
+def test_unread_replies_do_not_keep_deleted_streams(cluster):
+    start(cluster, size=1)
+    node = cluster[1]
+    reads = b"SET key value\r\n" + b"XRANGE stream - + COUNT 4\r\n" * 30
+    with contextlib.ExitStack() as stack:
+        for round in range(10):
+            for _ in range(28):
+                node.call("XADD", "stream", "*", "field", bytes(MIB))
+            if round == 0:
+                # The stream exceeds the memory for clients, but these replies do not.
+                read = (b"XRANGE", b"stream", b"-", b"+", b"COUNT", b"1")
+                replies = pipeline(node, [(b"SET", b"key", b"value")] + [read] * 7)
+                assert all(len(reply) > MIB for reply in replies[1:])
+            client = stack.enter_context(Connection(node.client_port))
+            client.send(reads)
+            assert client.read_reply() == b"+OK\r\n"
+            node.call("DEL", "stream")
+    cluster.stop()
+
+
+@pytest.mark.extended
+def test_fragmentation_cannot_exhaust_memory(cluster):
+    start(cluster, (resource.RLIMIT_DATA, 512 * MIB), size=1)
+    node = cluster[1]
+
+    def fill_with(size):
+        """Adds values of `size` bytes until one is rejected, and returns the keys."""
+        keys, value = [], bytes(size)
+        while True:
+            batch = [b"%d:%d" % (size, len(keys) + i) for i in range(max(1, 500_000 // size))]
+            keys += batch
+            if OOM in pipeline(node, [(b"SET", key, value) for key in batch]):
+                return keys
+
+    # The remaining values separate gaps that are too small for the values of the next round.
+    for size in (500, 4000, 32_000, 250_000, 2_000_000, 3_000_000):
+        keys = fill_with(size)
+        node.call("DEL", "absent", *(key for i, key in enumerate(keys) if i % 8))
+        # A snapshot needs memory too.
+        node.call("RAFT", "SNAPSHOT")
+    node.call("FLUSHALL")
+    assert node.call("SET", "key", "value") == "OK"
+
+    def is_refilled():
+        fill_with(100_000)
+        return node.metric("raftlog_memory_used_bytes") > node.metric("raftlog_memory_limit_bytes")
+
+    cluster.wait_until(is_refilled, "the whole limit is usable again")
+    cluster.stop()
+
+
 def test_lowest_maxmemory_of_the_voters_applies(cluster):
     cluster.nodes = [Node(cluster, id) for id in (1, 2, 3)]
     for node, limit in zip(cluster, ("0", "1GiB", "1MiB")):

@@ -37,13 +37,16 @@ final class WriteAdmission: @unchecked Sendable {
 
   init(_ node: ClusterNode, logger: Logger) { (self.node, self.logger) = (node, logger) }
 
+  /// The lowest `maxmemory`, or less if this process is short of memory.
+  private var limit: Int? { node.stateBytesMax.map { min($0, usage?.bytesMax ?? .max) } }
+
   /// The growth that may be in flight. It is negative if the keyspace is or may be over `limit`.
   private func room(below limit: Int) -> Int {
     usage.map { min(limit - $0.bytes, limit / 16, Self.windowBytesMax) } ?? -1
   }
 
   func decide(_ batch: borrowing RequestBatch) -> Decision {
-    guard let limit = node.stateBytesMax else {
+    guard let limit else {
       return .propose(count: batch.requests.count, reservedBytes: 0)
     }
     let room = room(below: limit)
@@ -73,7 +76,7 @@ final class WriteAdmission: @unchecked Sendable {
   func release(_ bytes: Int, isOutcomeUnknown: Bool) {
     reservedBytes -= bytes
     if isOutcomeUnknown { usage = nil }
-    while !waiters.isEmpty, let limit = node.stateBytesMax {
+    while !waiters.isEmpty, let limit {
       let room = room(below: limit)
       guard room < 0 || reservedBytes <= room else { return }
       waiters.removeFirst()()
@@ -83,11 +86,12 @@ final class WriteAdmission: @unchecked Sendable {
   /// Records that a linearizable read has shown `usage` to be up to date.
   func synchronize(with usage: KeyspaceUsage, at now: Duration) {
     self.usage = usage
-    guard let limit = node.stateBytesMax else { return }
-    guard usage.bytes > limit, now >= nextWarningTime else { return }
+    guard let limit, usage.bytes > limit, now >= nextWarningTime else { return }
     nextWarningTime = now + .seconds(60)
     logger.warning(
-      "rejecting writes that add data, because the keyspace exceeds the lowest maxmemory",
+      limit == node.stateBytesMax
+        ? "rejecting writes that add data, because the keyspace exceeds the lowest maxmemory"
+        : "rejecting writes that add data, because the process is near its memory limit",
       metadata: ["usedBytes": "\(usage.bytes)", "limitBytes": "\(limit)"])
   }
 }

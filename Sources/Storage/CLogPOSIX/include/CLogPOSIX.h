@@ -73,6 +73,13 @@ raftlog_resources raftlog_get_resources(void);
 /// each further arena. Call it before starting threads. Does nothing without glibc.
 void raftlog_use_one_malloc_arena(void);
 
+/// Returns the heap's free pages to the system. Does nothing without glibc.
+void raftlog_trim_heap(void);
+
+/// Writes up to `capacity` bytes of the output of malloc_info(3) and returns their number, which is
+/// 0 without glibc.
+size_t raftlog_describe_heap(uint8_t *buffer, size_t capacity);
+
 /// Raises the soft limit on open file descriptors as far as allowed and returns the resulting
 /// limit. Returns 256 if the limit cannot be read.
 uint64_t raftlog_raise_descriptor_limit(void);

@@ -10,6 +10,10 @@ import RaftLogToolSupport
 struct MemoryPlan {
   /// The lowest of the limits that apply to the process.
   let systemBytes: Int
+  /// The lowest of the limits on resident memory.
+  let residentBytesMax: Int
+  /// The resource limits at startup.
+  let resources = raftlog_get_resources()
   /// The memory that remains after the node's fixed needs.
   private let availableBytes: Int
 
@@ -18,13 +22,16 @@ struct MemoryPlan {
 
   /// Reads the limits. Call this before starting threads.
   init() {
-    let resources = raftlog_get_resources()
-    if resources.address_space_bytes_max != .max { raftlog_use_one_malloc_arena() }
+    // An arena keeps its free memory mapped, and the threads of other arenas cannot use it.
+    if min(resources.address_space_bytes_max, resources.data_bytes_max) != .max {
+      raftlog_use_one_malloc_arena()
+    }
+    residentBytesMax = min(
+      Int(clamping: resources.physical_bytes), ControlGroup.memoryBytesMax() ?? .max)
     // The resource limits also count mappings that are mostly not resident: `RLIMIT_DATA` counts
     // the thread stacks, and `RLIMIT_AS` counts the code as well.
     let limits: [(bytes: Int, unusable: Int)] = [
-      (Int(clamping: resources.physical_bytes), 0),
-      (ControlGroup.memoryBytesMax() ?? .max, 0),
+      (residentBytesMax, 0),
       (Int(clamping: resources.data_bytes_max), 128 << 20),
       (Int(clamping: resources.address_space_bytes_max), 256 << 20),
     ]
@@ -38,6 +45,8 @@ struct MemoryPlan {
   var clientBytes: Int { min(max(availableBytes / 6, 16 << 20), 1 << 30) }
   /// The budget for building one reply, which takes up to four times as much memory.
   var replyBytes: Int { min(max(availableBytes / 24, 4 << 20), 64 << 20) }
+  /// The memory that `MemoryMonitor` keeps free, so that reads and deletions still work.
+  var reserveBytes: Int { clientBytes + 4 * replyBytes }
 
   func sampleProcess() -> ProcessStatistics {
     let resources = raftlog_get_resources()

@@ -25,6 +25,7 @@ struct ServeSession: Sendable {
   private let input: StandardInput
   private let proposesInput: Bool
   private let exposure: ExposurePolicy
+  private let memoryMonitor: MemoryMonitor
 
   private static let chunkBytes = 256 << 10
   /// How long a blocked standard output may delay the exit after the node has stopped.
@@ -55,6 +56,7 @@ struct ServeSession: Sendable {
         ])
     }
     let node = Node(configuration: configuration, replyBytesMax: memory.replyBytes, usage: usage)
+    memoryMonitor = MemoryMonitor(plan: memory, usage: usage)
     let gauges = MemoryGauges(node, usage, metrics)
     let exposure = try ExposurePolicy(settings, logger: logger)
     let host = try node.prepare { try configuration.makeHost(bindPolicy: exposure) }
@@ -79,6 +81,8 @@ struct ServeSession: Sendable {
   /// Runs until a termination signal arrives or the node stops.
   func run() throws {
     defer { host.messageQueue?.flushBlocking() }
+    let monitoring = server.map { _ in Task.detached { await memoryMonitor.run() } }
+    defer { monitoring?.cancel() }
     // Bind first, so that a node with an unusable address exits before it contacts its peers.
     let binding = Task.detached { try await bind() }
     let serving = Task.detached {
