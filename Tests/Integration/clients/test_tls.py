@@ -106,7 +106,7 @@ def test_mismatched_key_is_reported_with_both_file_names(cluster):
 
 def test_tls_allows_network_address_with_warning_about_anonymous_clients(cluster):
     node = cluster.start("--client", f"0.0.0.0:{free_port()}", size=1)[1]
-    assert "client port is unauthenticated" in node.stderr
+    cluster.wait_until(lambda: "client port is unauthenticated" in node.stderr, "the node warns")
 
 
 def test_tls_error_after_request_reports_unknown_outcome():

@@ -188,7 +188,7 @@ def test_lowest_maxmemory_of_the_voters_applies(cluster):
 
     wait_for_limits(MIB, MIB, MIB)
     fill(cluster[1], (b"APPEND", b"key", bytes(100_000)), 5)
-    assert "lowest maxmemory" in cluster[1].stderr
+    cluster.wait_until(lambda: "lowest maxmemory" in cluster[1].stderr, "the node logs the limit")
     cluster[3].stop()
     cluster[3].start("--maxmemory", "2MiB")
     wait_for_limits(2 * MIB, 2 * MIB, 2 * MIB)
