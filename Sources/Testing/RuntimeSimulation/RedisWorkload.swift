@@ -99,14 +99,20 @@ final class RedisWorkload: Workload, @unchecked Sendable {
   }
 
   func write(on node: NodeID, of cluster: Cluster) async -> Bool {
-    if hasLimits {
-      for keys in Self.ballast {
-        guard case .integer = await request(["DEL"] + keys, to: node, of: cluster) else {
-          return false
-        }
-      }
+    // Followers can commit a command before a leader with a slow disk has written it. With a tiny
+    // `uncommittedBytesMax`, the leader then rejects the next command until its write completes.
+    func send(_ arguments: [String]) async -> Reply? {
+      let reply = await request(arguments, to: node, of: cluster)
+      guard case .error(let text) = reply, text.hasPrefix("OVERLOADED") else { return reply }
+      await cluster.tasks.sleep(for: .seconds(1))
+      return await request(arguments, to: node, of: cluster)
     }
-    let reply = await request(["SET", "liveness", "1"], to: node, of: cluster)
+    // Delete the ballast only if necessary, so that repeated writes fit through a slow link.
+    var reply = await send(["SET", "liveness", "1"])
+    for keys in Self.ballast where reply == CommandError.outOfMemory.reply {
+      guard case .integer = await send(["DEL"] + keys) else { return false }
+      reply = await send(["SET", "liveness", "1"])
+    }
     guard reply == CommandError.outOfMemory.reply else { return reply == .ok }
     // After a long run, the registers alone can exceed a limit.
     let bytes = try? await cluster.nodes[node].read { $0.keyspace.usedBytes }
