@@ -23,6 +23,13 @@ import Testing
     }
   }
 
+  /// In these runs, a follower's link is too slow for the leader's segments, but not for the
+  /// entries.
+  @Test(arguments: [474, 670] as [UInt64])
+  func followerCatchesUpAlthoughSegmentsAreMostlyPadding(_ seed: UInt64) throws {
+    #expect(try run(seed: seed).violation == nil)
+  }
+
   @Test func seedDeterminesTheRun() throws {
     func hashes() throws -> [UInt64] { try (1...5).map { try run(seed: $0).traceHash } }
     let (first, second) = (try hashes(), try hashes())

@@ -16,7 +16,8 @@ extension Leader {
       return
     }
     if peers[i].next == segment.previous.index + 1, segment.last.index <= server.log.commit,
-      server.log.contains(segment.previous), server.log.contains(segment.last)
+      server.log.contains(segment.previous), server.log.contains(segment.last),
+      peers[i].segmentsKeepUp(with: server.log.last.index)
     {
       peers[i].startFileTransfer(.segment(segment))
     } else {

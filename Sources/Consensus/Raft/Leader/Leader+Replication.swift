@@ -229,7 +229,11 @@ extension Leader {
     let id = peers[i].id
     let didAdvance = peers[i].updateMatch(index, term: server.log.terms.term(at: index))
     if didAdvance, peers[i].lastTransferProgress != nil {
-      peers[i].lastTransferProgress = index < server.log.commit ? server.now : nil
+      if index < server.log.commit {
+        peers[i].lastTransferProgress = server.now
+      } else {
+        peers[i].finishCatchUp()
+      }
     }
     switch peers[i].state {
     case .probing: peers[i].becomeReplicating()

@@ -60,6 +60,10 @@ struct Progress {
   /// The value of `next` at the last call of `fallBackToEntries`. While `next` still has this
   /// value, the leader does not try to send a segment file.
   private var declinedSegmentIndex: LogIndex?
+  /// The follower's position when it was last offered a segment, since it last caught up.
+  private var lastSegmentOffer: (next: LogIndex, lag: LogIndex)?
+  /// Whether the follower fell further behind while it received a segment.
+  private var areSegmentsTooSlow = false
 
   /// Creates the progress for a follower whose log and boot are unknown.
   init(_ id: NodeID, next: LogIndex, addedAt: LogIndex, at now: Duration) {
@@ -151,7 +155,25 @@ struct Progress {
   }
 
   /// Whether the entries starting at `next` may be sent as a segment file.
-  var acceptsSegment: Bool { declinedSegmentIndex != next }
+  var acceptsSegment: Bool { declinedSegmentIndex != next && !areSegmentsTooSlow }
+
+  /// Records the offer of a segment, and returns false if the lag has grown since the previous one.
+  ///
+  /// Small synced writes leave a segment mostly padding. A link that is too slow for such files may
+  /// still be fast enough for their entries.
+  mutating func segmentsKeepUp(with last: LogIndex) -> Bool {
+    let lag = last + 1 - next
+    if let offer = lastSegmentOffer, next > offer.next, lag > offer.lag {
+      areSegmentsTooSlow = true
+    }
+    lastSegmentOffer = (next, lag)
+    return !areSegmentsTooSlow
+  }
+
+  /// Records that the follower has all committed entries again after a file transfer.
+  mutating func finishCatchUp() {
+    (lastTransferProgress, lastSegmentOffer, areSegmentsTooSlow) = (nil, nil, false)
+  }
 
   /// Cancels any file transfer and prevents the entries at `next` from being sent as a segment
   /// file. The leader sends them with AppendEntries, or sends a snapshot if they were compacted.
