@@ -68,7 +68,9 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
       try checkOutage(&random)
       try converge()
     }
-    if let hardship = plan.hardship, oracle.result.violation == nil { try endure(hardship) }
+    if let fault = plan.persistentFault, oracle.result.violation == nil {
+      try checkProgress(under: fault)
+    }
     if oracle.result.violation == nil { oracle.checkHistory() }
   }
 

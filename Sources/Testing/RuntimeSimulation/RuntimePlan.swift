@@ -7,11 +7,11 @@ import RaftLogTesting
 package struct RuntimePlan: Sendable {
   enum ClientKind { case redis, inMemory, persistent, log }
 
-  /// A lasting condition under which the cluster must make progress after it has converged.
-  enum Hardship { case fullDisks, fullDisksAndRestart, slowFollower }
+  /// A fault under which the cluster must make progress after it has converged.
+  enum PersistentFault { case fullDisks, fullDisksAndRestart, slowFollower }
 
   let nodes: Int
-  let hardship: Hardship?
+  let persistentFault: PersistentFault?
   let clients: Int
   let clientKind: ClientKind
   let leaderTimeout: Duration
@@ -42,9 +42,11 @@ package struct RuntimePlan: Sendable {
     snapshots.entriesKept = random.pick([0, 20])
     snapshots.retryInterval = .milliseconds(100)
     options.snapshots = snapshots
-    hardship = random.pick([nil, nil, nil, .fullDisks, .fullDisksAndRestart, .slowFollower])
+    persistentFault = random.pick([
+      nil, nil, nil, .fullDisks, .fullDisksAndRestart, .slowFollower,
+    ])
     // The headroom must hold a few segments and snapshots, as it does with the default sizes.
-    if hardship != nil { options.engine.reserveBytes = 96 << 10 }
+    if persistentFault != nil { options.engine.reserveBytes = 96 << 10 }
   }
 
   /// A one-line description for failure reports.

@@ -56,7 +56,7 @@ extension Node {
       pendingFailure = pendingFailure ?? LogError(error)
       hasSyncFailed = true
     }
-    if (error as? StorageError)?.isOutOfSpace == true { spendHeadroom() }
+    if (error as? StorageError)?.isOutOfSpace == true { releaseHeadroom() }
     report(.snapshotFailed("\(error)"))
   }
 

@@ -290,7 +290,7 @@ extension Node {
   ///
   /// The log keeps the entries after the previous snapshot, so that the node can fall back to that
   /// snapshot if the new one becomes corrupt. The log also keeps recent entries for lagging
-  /// followers, as the policy specifies. If space is tight, `checkSpace` ignores both limits.
+  /// followers, as the policy specifies. On a nearly full disk, `checkSpace` ignores both limits.
   mutating func didPublishLocalSnapshot(_ info: SnapshotInfo) {
     schedule.didPublish()
     segmentScrubber.didVerifySnapshot(info.uid)

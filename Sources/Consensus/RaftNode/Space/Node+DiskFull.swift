@@ -37,7 +37,7 @@ extension Node {
       step(.hasSpace(false))
     }
     diskFull = .waiting(until: now + DiskFullState.retryInterval)
-    spendHeadroom()
+    releaseHeadroom()
     checkSpace()
     if let info = receiver.cancelInstallation(ifAffectedBy: failure) {
       step(.fileTransferFailed(info.uid))

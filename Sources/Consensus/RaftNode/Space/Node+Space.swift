@@ -13,11 +13,11 @@ struct SpaceState {
   /// Whether a budget is exhausted.
   fileprivate var isOverBudget = false
   /// Whether the node gives up the fallback snapshot and the entries for lagging followers.
-  fileprivate(set) var isTight = false
+  fileprivate(set) var isNearlyFull = false
   /// Whether a snapshot must free space before the policy calls for one.
   fileprivate(set) var needsSnapshot = false
   /// Whether the headroom stays released until the disk is no longer full.
-  var isHeadroomSpent = false
+  var isHeadroomReleased = false
   /// The last value of `Event.growthLimit`. No proposal exceeds the initial value.
   fileprivate var growthLimit = Layout.entryBytesMax
   /// The growth of the log after which the next check is due. A check is due at once if this is not
@@ -34,11 +34,11 @@ extension Node {
   package var isDiskFull: Bool { space.isOverBudget || diskFull != nil }
 
   /// The free space above which the exact capacity of the disk makes no difference.
-  package var ampleFreeBytes: Int { 2 * diskBudget.used + 1 << 30 }
+  package var freeBytesThreshold: Int { 2 * diskBudget.used + 1 << 30 }
 
   /// Whether the node is short of space, so that snapshots must not be throttled.
   package var isLowOnSpace: Bool {
-    space.isTight || space.needsSnapshot || hold.needsFreshSnapshot
+    space.isNearlyFull || space.needsSnapshot || hold.needsFreshSnapshot
       || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
   }
 
@@ -107,44 +107,71 @@ extension Node {
   /// Compares the budgets with their limits, tells the core whether the log may grow, and frees
   /// space if necessary.
   mutating func checkSpace() {
-    let (quota, disk, wasFull) = (quotaBudget, diskBudget, space.isOverBudget)
+    let (quota, disk) = (quotaBudget, diskBudget)
     space.bytesUntilCheck = max(1, min(quota.margin, disk.margin) / 4)
     space.deadline = nil
     guard core.roleKind != .halted else { return }
+    updateIsOverBudget(quota: quota, disk: disk)
+    updateGrowthLimit(quota: quota, disk: disk)
+    space.isNearlyFull = isDiskFull || quota.isNearlyFull || disk.isNearlyFull
+    updateNeedsSnapshot(quota: quota, disk: disk)
+    limitPreallocation(quota: quota, disk: disk)
+    reclaimSpace()
+    if isDiskFull || hold.isActive { space.deadline = now + SpaceState.checkInterval }
+  }
+
+  private mutating func updateIsOverBudget(quota: SpaceBudget, disk: SpaceBudget) {
+    let wasFull = space.isOverBudget
     let isQuotaFull = quota.isFull(wasFull: wasFull)
     space.isOverBudget = isQuotaFull || disk.isFull(wasFull: wasFull)
     if space.isOverBudget, !wasFull, diskFull == nil {
       report(.diskFull(Self.error(exhausting: isQuotaFull ? quota : disk, isQuota: isQuotaFull)))
     }
+  }
+
+  /// Tells the core the size of the largest proposal that fits.
+  private mutating func updateGrowthLimit(quota: SpaceBudget, disk: SpaceBudget) {
     // On the disk, an entry also needs space in the next snapshot.
-    let room = min(quota.available, disk.available / 2)
-    // The limit applies to each proposal, so it excludes the growth until the next check.
-    if !isDiskFull { space.bytesUntilCheck = max(1, min(space.bytesUntilCheck, room / 8)) }
-    let limit = isDiskFull ? 0 : max(1, min(room - space.bytesUntilCheck, Layout.entryBytesMax))
-    if limit != space.growthLimit {
-      if space.growthLimit == 0 { report(.diskSpaceAvailable) }
-      space.growthLimit = limit
-      step(.growthLimit(limit))
+    let available = min(quota.available, disk.available / 2)
+    var limit = 0
+    if !isDiskFull {
+      // The limit applies to each proposal, so it excludes the growth until the next check.
+      space.bytesUntilCheck = max(1, min(space.bytesUntilCheck, available / 8))
+      limit = max(1, min(available - space.bytesUntilCheck, Layout.entryBytesMax))
     }
-    space.isTight = isDiskFull || quota.isTight || disk.isTight
-    // Take a snapshot when half of the available space is used, so that a state that does not grow
-    // never fills the disk.
+    guard limit != space.growthLimit else { return }
+    if space.growthLimit == 0 { report(.diskSpaceAvailable) }
+    space.growthLimit = limit
+    step(.growthLimit(limit))
+  }
+
+  /// Calls for a snapshot when half of the available space is used, so that a state that does not
+  /// grow never fills the disk.
+  private mutating func updateNeedsSnapshot(quota: SpaceBudget, disk: SpaceBudget) {
     let slack = min(quota.available - quota.margin, disk.available - disk.margin)
     // A snapshot during the replay at startup could miss the deletions at the end of the log.
     let hasReplayed = applied >= min(core.commitIndex, recoveredLastIndex)
     space.needsSnapshot =
       hasReplayed && (isDiskFull && snapshotMayFreeSpace || snapshotGrowthBytes > slack)
-    if !isDiskFull, !snapshots.isTaking { space.isHeadroomSpent = false }
+  }
+
+  /// Sets the sizes of the headroom and of new segments.
+  private mutating func limitPreallocation(quota: SpaceBudget, disk: SpaceBudget) {
+    if !isDiskFull, !snapshots.isTaking { space.isHeadroomReleased = false }
     if space.capacity != nil {
-      engine.setHeadroom(bytes: space.isHeadroomSpent || quota.isTight ? 0 : headroomBytes)
+      engine.setHeadroom(bytes: space.isHeadroomReleased || quota.isNearlyFull ? 0 : headroomBytes)
     }
     // Retry a failed write with the smallest segment that holds it.
-    engine.limitSegments(toBytes: diskFull != nil ? 0 : disk.limit / (disk.isTight ? 64 : 16))
+    let divisor = disk.isNearlyFull ? 64 : 16
+    engine.limitSegments(toBytes: diskFull != nil ? 0 : disk.limit / divisor)
+  }
+
+  /// Compacts the log, and starts a snapshot if space or a lagging follower calls for one.
+  private mutating func reclaimSpace() {
     let wasHolding = hold.isActive
     updateHold()
     compactAsFarAsAllowed()
     if space.needsSnapshot || wasHolding || hold.isActive { takeSnapshotIfDue() }
-    if isDiskFull || hold.isActive { space.deadline = now + SpaceState.checkInterval }
   }
 
   private static func error(exhausting budget: SpaceBudget, isQuota: Bool) -> LogError {
@@ -163,14 +190,14 @@ extension Node {
   /// Gives all space that the log can spare to the snapshot that is about to be written.
   mutating func makeSpaceForSnapshot() {
     // Ending the active segment also spares a transfer from holding that segment's entries.
-    guard isDiskFull || diskBudget.isTight || hold.needsFreshSnapshot else { return }
+    guard isDiskFull || diskBudget.isNearlyFull || hold.needsFreshSnapshot else { return }
     engine.releaseUnusedSpace()
-    spendHeadroom()
+    releaseHeadroom()
   }
 
   /// Releases the headroom, after a write has failed or before a snapshot that may need it.
-  mutating func spendHeadroom() {
-    space.isHeadroomSpent = true
+  mutating func releaseHeadroom() {
+    space.isHeadroomReleased = true
     space.bytesUntilCheck = 0
   }
 }

@@ -14,7 +14,7 @@ struct SpaceBudget {
   var margin: Int { min(limit / 16, 64 << 20) }
   var available: Int { limit - needed }
   /// Whether the node should give up the space that it does not need.
-  var isTight: Bool { used > limit - 2 * margin }
+  var isNearlyFull: Bool { used > limit - 2 * margin }
 
   /// Returns whether the node must reject growth. A node that `wasFull` needs somewhat more space,
   /// so that it does not alternate between the two states.

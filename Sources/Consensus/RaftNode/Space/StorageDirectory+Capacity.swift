@@ -7,14 +7,14 @@ extension StorageDirectory {
   /// free space. Unlike the free space, the result does not change as these files change.
   ///
   /// Other files in the directory, such as a core dump, do not count, because the node cannot reuse
-  /// their space. If at least `ample` bytes are free, the result is the free space, which avoids a
-  /// listing.
-  package func measureCapacity(ample: Int) -> Int? {
+  /// their space. If at least `threshold` bytes are free, the result is the free space, which
+  /// avoids a listing.
+  package func measureCapacity(threshold: Int) -> Int? {
     let free = freeBytes
-    guard free < ample else { return Int(clamping: free) }
+    guard free < threshold else { return Int(clamping: free) }
     guard let files = try? list() else { return nil }
     // Take the larger of two measurements, because a file may be deleted during the listing.
-    return files.reduce(Int(min(max(free, freeBytes), UInt64(ample)))) {
+    return files.reduce(Int(min(max(free, freeBytes), UInt64(threshold)))) {
       $0 + (isNodeFile($1.name) ? min($1.size, 1 << 48) : 0)
     }
   }

@@ -84,11 +84,11 @@ extension Node {
     step(.fileUnavailable(stale))
   }
 
-  /// Compacts the entries that are no longer held. If space is tight, this includes the entries
-  /// that the snapshot policy would keep.
+  /// Compacts the entries that are no longer held. If the disk is nearly full, this includes the
+  /// entries that the snapshot policy would keep.
   mutating func compactAsFarAsAllowed() {
     guard let boundary = snapshots.newest?.boundary.index else { return }
-    let target = space.isTight ? boundary : min(boundary, hold.compactionTarget)
+    let target = space.isNearlyFull ? boundary : min(boundary, hold.compactionTarget)
     let index = min(target, hold.index)
     // Each compaction is a manifest edit, so follow an advancing hold in whole segments.
     guard index >= core.terms.firstIndex,

@@ -1,14 +1,14 @@
 /// Measures for how long an activity has made no progress, from periodic observations.
 struct ProgressWatch {
-  private var last: (mark: UInt64, since: Duration)?
-  /// The time for which the mark had been unchanged at the latest observation.
+  private var last: (counter: UInt64, since: Duration)?
+  /// The time for which the counter had been unchanged at the latest observation.
   private(set) var stalledFor = Duration.zero
 
   /// - Parameters:
-  ///   - mark: A number that changes with each step of the activity, or `nil` while it is idle.
+  ///   - counter: A number that changes with each step of the activity, or `nil` while it is idle.
   ///   - now: The time of the observation.
-  mutating func observe(_ mark: UInt64?, at now: Duration) {
-    if mark != last?.mark { last = mark.map { ($0, now) } }
+  mutating func observe(_ counter: UInt64?, at now: Duration) {
+    if counter != last?.counter { last = counter.map { ($0, now) } }
     stalledFor = now - (last?.since ?? now)
   }
 }

@@ -116,9 +116,9 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   /// Measures the disk periodically, because other processes can fill it at any time.
   private func measureCapacity() {
     guard let member = stage.member else { return }
-    let ample = member.node.ampleFreeBytes
+    let threshold = member.node.freeBytesThreshold
     io.run(on: .reader) { directory in
-      directory.measureCapacity(ample: ample)
+      directory.measureCapacity(threshold: threshold)
     } then: { [self] capacity in
       if let capacity { step(.capacityMeasured(capacity)) }
       host.execute(at: host.now + Self.capacityInterval) { [self] in measureCapacity() }

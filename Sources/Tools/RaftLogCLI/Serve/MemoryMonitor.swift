@@ -39,8 +39,8 @@ struct MemoryMonitor {
       // Trimming unmaps only the end of the heap, but large gaps are as good as unmapped memory.
       if free.mapped < free.resident { free.mapped += reusableBytes() }
     }
-    let room = min(free.resident, free.mapped) - plan.reserveBytes
-    usage.bytesMax = max(room > 0 ? usedBytes + room : 0, Self.keyspaceBytesMin)
+    let availableBytes = min(free.resident, free.mapped) - plan.reserveBytes
+    usage.bytesMax = max(availableBytes > 0 ? usedBytes + availableBytes : 0, Self.keyspaceBytesMin)
   }
 
   /// Returns a lower bound on the free memory in the heap that can hold values of any size.

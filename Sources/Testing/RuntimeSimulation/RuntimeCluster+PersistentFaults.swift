@@ -6,21 +6,21 @@ import SimulatedIO
 
 // Liveness checks under faults that do not end.
 extension RuntimeCluster {
-  /// Subjects a converged cluster to `hardship`, and then checks that it converges again.
-  func endure(_ hardship: RuntimePlan.Hardship) throws {
-    oracle.note("hardship: \(hardship)")
+  /// Subjects a converged cluster to `fault`, and then checks that it converges again.
+  func checkProgress(under fault: RuntimePlan.PersistentFault) throws {
+    oracle.note("persistent fault: \(fault)")
     nodes.setRoundTripDelay(.zero)
     for node in nodes.nodes { nodes.setWriteDelay(.zero, of: node) }
     // Let the nodes recreate the files that hold back space.
     try advance(to: nodes.now + .seconds(2))
-    startTask("\(hardship) check") { [self] in
+    startTask("\(fault) check") { [self] in
       guard let leader = lastLeader, let status = try? await nodes[leader].status(),
         status.role == .leader
       else { return }
-      if hardship == .slowFollower {
+      if fault == .slowFollower {
         await checkCatchUp(under: leader, status)
       } else {
-        await checkFullDisks(of: status.members.map(\.id), restarts: hardship != .fullDisks)
+        await checkFullDisks(of: status.members.map(\.id), restarts: fault != .fullDisks)
       }
     }
     try waitForTasks()
