@@ -108,7 +108,10 @@ final class PeerManager: @unchecked Sendable {
   private func updateConnections() {
     guard isListening else { return }
     let changes = addresses.takeChanges()
-    for peer in changes.disconnect { host.disconnect(peer) }
+    for peer in changes.disconnect {
+      host.disconnect(peer)
+      stateLimits.remove(peer)
+    }
     for candidates in changes.connect { host.connect(candidates) }
   }
 }

@@ -5,9 +5,11 @@ import Synchronization
 /// Tracks the `stateBytesMax` that each peer reports in its handshake.
 ///
 /// Every replica holds the entire state, so the lowest limit of a voter applies to the cluster. The
-/// limit of a peer that is down stays in effect until this node restarts.
+/// limit of a member that is down stays in effect until this node restarts.
 ///
-/// Invariant: Except for `lowest`, the state is confined to the event loop.
+/// Invariants:
+/// - Limits are kept only for the peers that `AddressBook` connects to, which bounds their number.
+/// - Except for `lowest`, the state is confined to the event loop.
 final class StateLimits: @unchecked Sendable {
   let local: Int?
   private var peers: [NodeID: Int] = [:]
@@ -30,6 +32,9 @@ final class StateLimits: @unchecked Sendable {
     peers[peer] = bytes
     update()
   }
+
+  /// Removes the limit of a peer that this node no longer connects to.
+  func remove(_ peer: NodeID) { record(nil, of: peer) }
 
   func update(_ configuration: Configuration) {
     voters = configuration.members.filter(\.suffrage.votes).map(\.id)
