@@ -30,6 +30,11 @@ import Testing
     #expect(try run(seed: seed).violation == nil)
   }
 
+  /// In this run, the disk of a joining node is too slow for the writes of the convergence check.
+  @Test func clusterConvergesWhileASlowNodeIsJoining() throws {
+    #expect(try run(seed: 7156).violation == nil)
+  }
+
   @Test func seedDeterminesTheRun() throws {
     func hashes() throws -> [UInt64] { try (1...5).map { try run(seed: $0).traceHash } }
     let (first, second) = (try hashes(), try hashes())

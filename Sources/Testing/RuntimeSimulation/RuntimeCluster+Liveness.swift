@@ -39,10 +39,12 @@ extension RuntimeCluster {
       status.role == .leader
     else { return "there is no leader" }
     let members = status.members
+    // Write only after the membership change. A joining node is rightly not promoted while entries
+    // arrive faster than it stores them, and with small segments a slow disk stores few per second.
+    if let member = members.first(where: { $0.suffrage != .voter && $0.suffrage != .learner }) {
+      return "node \(member.id) is still \(member.suffrage)"
+    }
     for member in members {
-      guard member.suffrage == .voter || member.suffrage == .learner else {
-        return "node \(member.id) is still \(member.suffrage)"
-      }
       if await workload.write(on: member.id, of: self) { continue }
       // The previous writes may have overloaded a leader with a slow disk.
       await tasks.sleep(for: .seconds(1))
