@@ -84,6 +84,27 @@ import Testing
     #expect(try fill(cluster) > 5)
   }
 
+  /// The failure releases the headroom, which is meant for deletions.
+  @Test func failedSnapshotStopsGrowthBeforeTheNextMeasurement() async throws {
+    let cluster = try Blobs.cluster(nodes: 1)
+    for key in 0..<10 { try cluster.perform(Blobs.set(key)) }
+    cluster.advance(by: .milliseconds(1010))
+    cluster[diskOf: 1].capacity = cluster[diskOf: 1].usedBytes
+    try #require(try await !cluster.isDiskFull(1))
+    let node = cluster[1]
+    await #expect(throws: ReplicatedLogError.self) {
+      try await cluster.run { try await node.takeSnapshot() }
+    }
+    let error = #expect(throws: ReplicatedLogError.self) {
+      try cluster.perform(Blobs.set(10, bytes: 8))
+    }
+    #expect(error?.code == .storage)
+    try cluster.perform(Blobs.delete(0))
+    cluster[diskOf: 1].capacity = nil
+    cluster.advance(by: .milliseconds(300))
+    try cluster.perform(Blobs.set(10))
+  }
+
   @Test func foreignFileInDataDirectoryCountsAsUsedSpace() async throws {
     let cluster = try Blobs.cluster()
     for key in 0..<10 { try cluster.perform(Blobs.set(key)) }

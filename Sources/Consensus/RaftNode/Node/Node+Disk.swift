@@ -56,7 +56,10 @@ extension Node {
       pendingFailure = pendingFailure ?? LogError(error)
       hasSyncFailed = true
     }
-    if (error as? StorageError)?.isOutOfSpace == true { releaseHeadroom() }
+    if (error as? StorageError)?.isOutOfSpace == true {
+      assumeNoFreeSpace()
+      releaseHeadroom()
+    }
     report(.snapshotFailed("\(error)"))
   }
 

@@ -8,7 +8,7 @@ import Raft
 /// a full disk, and rejects growth, while it still has space for both. `DiskFullState` handles the
 /// writes that fail nevertheless.
 struct SpaceState {
-  /// The last result of `StorageDirectory.measureCapacity`.
+  /// The last result of `StorageDirectory.measureCapacity`, unless `assumeNoFreeSpace` lowered it.
   var capacity: Int?
   /// Whether a budget is exhausted.
   fileprivate var isOverBudget = false
@@ -90,8 +90,11 @@ extension Node {
     let next = schedule.policy.isAutomatic ? newest + snapshotGrowthBytes : 0
     return SpaceBudget(
       limit: space.capacity ?? .max, needed: logOverheadBytes + liveLogBytes + newest + next,
-      used: engine.diskBytes + newest * snapshots.count + next)
+      used: fileBytes + next)
   }
+
+  /// The estimated size of the log and the published snapshots.
+  private var fileBytes: Int { engine.diskBytes + (snapshots.newest?.bytes ?? 0) * snapshots.count }
 
   /// Returns whether the node has space to keep the entries after `index`, and older snapshots of
   /// `snapshotBytes`, in addition to the data that it needs itself.
@@ -193,6 +196,14 @@ extension Node {
     guard isDiskFull || diskBudget.isNearlyFull || hold.needsFreshSnapshot else { return }
     engine.releaseUnusedSpace()
     releaseHeadroom()
+  }
+
+  /// Lowers the capacity to the size of the node's files until the next measurement.
+  ///
+  /// A failed write shows that the last measurement is outdated. If the node still relied on it,
+  /// new entries would fill the released headroom and leave no space for deletions.
+  mutating func assumeNoFreeSpace() {
+    if let capacity = space.capacity { space.capacity = min(capacity, fileBytes) }
   }
 
   /// Releases the headroom, after a write has failed or before a snapshot that may need it.
