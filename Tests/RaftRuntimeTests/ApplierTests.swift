@@ -8,16 +8,12 @@ import Testing
 @Suite struct ApplierTests {
   /// A state machine that sums positive integer payloads.
   ///
-  /// A payload of zero adds 1 and then throws, which leaves the state partially updated. A negative
-  /// payload adds 1 and disables automatic snapshots.
-  private struct Sum: StateMachine, SnapshotDeclining, Codable {
+  /// A payload of zero adds 1 and then throws, which leaves the state partially updated.
+  private struct Sum: StateMachine, Codable {
     var value = 0
-    /// Set to `false` by a negative payload, to simulate data that exists only in the log.
-    var allowsAutomaticSnapshots = true
 
     mutating func apply(_ number: Int, context: CommandContext) throws -> Int {
       value += max(number, 1)
-      if number < 0 { allowsAutomaticSnapshots = false }
       if number == 0 { throw CancellationError() }
       return value
     }
@@ -76,23 +72,13 @@ import Testing
     #expect(results.all == ["1: unknown", "2: 2", "4: 4"])
   }
 
-  /// A state machine can decline automatic snapshots, to prevent compaction of data that exists
-  /// only in the log. It cannot decline an explicitly requested snapshot.
-  @Test func disablingAutomaticSnapshotsStillAllowsRequestedOnes() throws {
-    _ = try applier.apply([try batch(1, [1])])
-    #expect(try applier.capture(isRequested: false)?.0.index == 1)
-    _ = try applier.apply([try batch(2, [-1])])
-    #expect(try applier.capture(isRequested: false) == nil)
-    #expect(try applier.capture(isRequested: true)?.0.index == 2)
-  }
-
   /// Once `apply` has thrown, the state may be partially updated, so all later reads, captures and
   /// applies fail.
   @Test func failedStateMachineIsNeverUsedAgain() throws {
     awaitOutput(2)
     #expect(throws: StateError.self) { try applier.apply([try batch(1, [5, 0])]) }
     read(at: 1)
-    #expect(throws: (any Error).self) { _ = try applier.capture(isRequested: true) }
+    #expect(throws: (any Error).self) { _ = try applier.capture() }
     #expect(throws: (any Error).self) { try applier.apply([try batch(2, [1])]) }
     applier.shutdown()
     #expect(results.all == ["2: unknown", "not read"])

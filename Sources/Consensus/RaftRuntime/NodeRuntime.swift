@@ -11,6 +11,8 @@ package import RaftNode
 package final class NodeRuntime: Sendable {
   /// The least time that a leadership transfer waits for a new leader after this node steps down.
   private static let successorTimeout = Duration.seconds(5)
+  /// How long `readEntries` waits for an entry that is being repaired or has not arrived yet.
+  private static let entryTimeout = Duration.seconds(10)
 
   package let leaderTimeout: Duration
   package let host: any NodeHost
@@ -31,6 +33,12 @@ package final class NodeRuntime: Sendable {
     leaderTimeout = options.leaderTimeout
     self.host = host
     self.applier = applier
+    var options = options
+    if let machine = applier.timestamping {
+      options.node.rewriteForwarded = {
+        machine.replacingTime(in: $0, with: host.wallClockMilliseconds)
+      }
+    }
     loop = NodeLoop(
       options, host: host, directory: directory, applier: applier, leadership: leadership,
       onStop: onStop)
@@ -43,6 +51,12 @@ package final class NodeRuntime: Sendable {
 
   /// Whether the node is taking a snapshot, which may free space. Call this on the event loop.
   package var isTakingSnapshot: Bool { loop.stage.member?.node.isTakingSnapshot ?? false }
+
+  /// The current term if this node is the leader. Call this on the event loop.
+  package var leaderTerm: Term? {
+    guard let member = loop.stage.member, member.node.roleKind == .leader else { return nil }
+    return member.node.term
+  }
 
   // MARK: Lifecycle
 
@@ -135,6 +149,36 @@ package final class NodeRuntime: Sendable {
       loop.subscriptions.requestPage(
         .init(index: index, last: last ?? .max, deadline: deadline, reply: reply), context: loop)
     }
+  }
+
+  /// Reads a page of committed entries that starts at `first` and ends at `last` at the latest.
+  /// Call this on the event loop.
+  ///
+  /// `reply` runs exactly once. After a success, it runs on the reader lane. After a failure, whose
+  /// code is `compacted`, `storage` or `stopped`, it may run before this method returns.
+  package func readEntries(
+    from first: LogIndex, through last: LogIndex,
+    _ reply: @escaping @Sendable (Result<CommittedPage, ReplicatedLogError>) -> Void
+  ) {
+    let promise = Reply<CommittedPage> { result in
+      reply(
+        result.mapError {
+          [.compacted, .storage, .stopped].contains($0.code)
+            ? $0 : ReplicatedLogError(.storage, "cannot read entry \(first): \($0.message)")
+        })
+    }
+    loop.subscriptions.requestPage(
+      .init(index: first, last: last, deadline: host.now + Self.entryTimeout, reply: promise),
+      context: loop)
+  }
+
+  /// Keeps the entries from `index` onward in the local log until the pin is released, for at most
+  /// 60 seconds. Call this on the event loop.
+  ///
+  /// A pin does not delay the installation of a snapshot from the leader, which replaces the log,
+  /// or the compaction after a snapshot while writes to the log fail for lack of space.
+  package func pinEntries(from index: LogIndex) -> LogPin {
+    loop.pins.pin(from: index, context: loop)
   }
 
   // MARK: Status

@@ -122,8 +122,8 @@ extension Node {
     case (.proposal, .entries(let entries)): return [encoded(entries, slice)]
     case (.forwarded, .packet(let packet)):
       // The batch was validated on arrival. Re-encode it now that its index and term are known.
-      let entries = haltingOnCorruption { () throws(FormatError) in
-        try PayloadBatch(packet.batches[0])
+      let entries = haltingOnCorruption { [rewriteForwarded] () throws(FormatError) in
+        try PayloadBatch(packet.batches[0], rewriting: rewriteForwarded)
       }
       return entries.map { [encoded($0, slice)] } ?? []
     case (.noop, _): return [encoded(PayloadBatch([noopPayload], kind: .noop), slice)]
@@ -299,7 +299,8 @@ extension Node {
     let fallback = snapshots.fallback(logStart: core.terms.firstIndex)?.index ?? index
     hold.compactionTarget = min(policyLimit, fallback)
     updateHold()
-    step(.snapshotTaken(info, compactThrough: min(hold.compactionTarget, hold.index)))
+    let last = limitToPins(min(hold.compactionTarget, hold.index, info.boundary.index))
+    step(.snapshotTaken(info, compactThrough: last))
     resumeTransfers(with: info)
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
     reclaimDeadline = nil

@@ -29,6 +29,11 @@ package struct Node: ~Copyable {
   package internal(set) var applied: LogIndex
   /// The first index that the state machine retains, as it last reported.
   private(set) var firstRetained: LogIndex?
+  /// The first index that local readers still need, or `LogIndex.max`. It must be positive. The
+  /// driver sets it between steps, and sends `NodeEvent.unpinned` after raising it.
+  package var firstPinned = LogIndex.max
+  /// The index through which the log would have been compacted without `firstPinned`.
+  var delayedCompaction: LogIndex?
   /// The time at which to check again for segments that are no longer retained.
   var reclaimDeadline: Duration?
   /// The last index of the log when the node started.
@@ -46,6 +51,7 @@ package struct Node: ~Copyable {
   /// AppendEntries.
   let segmentTransferBytesMin: Int
   let noopPayload: Bytes
+  let rewriteForwarded: (@Sendable (Bytes) -> Bytes)?
   var segmentScrubber: SegmentScrubber
   var snapshotScrubber: SnapshotScrubber
   var fileScrubber = FileScrubber()
@@ -96,6 +102,7 @@ package struct Node: ~Copyable {
     self.snapshots = snapshots
     segmentTransferBytesMin = options.segmentTransferBytesMin
     noopPayload = options.noopPayload
+    rewriteForwarded = options.rewriteForwarded
     segmentScrubber = SegmentScrubber(cycle: options.scrubCycle, seed: seed)
     snapshotScrubber = SnapshotScrubber(cycle: options.scrubCycle)
     self.applied = applied
@@ -183,6 +190,7 @@ package struct Node: ~Copyable {
       applied = max(applied, index)
       step(.applied(index, lastDataIndex: lastDataIndex))
       takeSnapshotIfDue()
+    case .unpinned: resumeCompaction()
     case .snapshotCaptured(let index, let firstRetained):
       snapshotCaptured(at: index, firstRetained: firstRetained)
     case .snapshotSaved(let uid, let result): snapshotSaved(uid, result)

@@ -41,6 +41,8 @@ package enum NodeEvent: Sendable {
   /// `firstRetained` is the first index that the log must keep, or `nil` if the state machine
   /// retains no entries. See `Event.applied` for `lastDataIndex`.
   case applied(LogIndex, firstRetained: LogIndex? = nil, lastDataIndex: LogIndex = 0)
+  /// The driver has raised `Node.firstPinned`.
+  case unpinned
   /// The state machine failed to apply an entry or to restore a snapshot.
   case stateMachineFailed(String)
   /// The state machine captured its state at this index. If the node needs the snapshot, it emits

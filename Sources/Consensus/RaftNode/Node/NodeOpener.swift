@@ -27,6 +27,9 @@ public struct NodeOptions: Sendable {
   public var segmentTransferBytesMin = 4 << 20
   /// The payload of the no-op entry that this node appends when it becomes the leader.
   package var noopPayload = Bytes()
+  /// Rewrites each data entry that a follower has forwarded, before the leader appends it. The
+  /// function must accept any payload and must preserve its size.
+  package var rewriteForwarded: (@Sendable (Bytes) -> Bytes)?
   /// The size of the largest state that this node has memory for, or `nil` for no limit. The node
   /// only reports it to its peers; see `ClusterNode.stateBytesMax`.
   package var stateBytesMax: Int?

@@ -287,7 +287,7 @@ extension Node {
       return
     }
     if segmentScrubber.verifiedSnapshot == newest.uid {
-      step(.compact(through: last))
+      compact(through: last)
     } else {
       scrubSnapshot()
     }

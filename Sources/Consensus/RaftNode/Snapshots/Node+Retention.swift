@@ -37,7 +37,7 @@ extension Node {
     let released = min(max(firstRetained ?? .max, 1) - 1, applied)
     guard engine.manifest.segments[0].end?.index ?? .max <= released, schedule.policy.isAutomatic
     else { return nil }
-    let limit = min(released, compactionLimit(forSnapshotAt: applied), hold.index)
+    let limit = min(released, compactionLimit(forSnapshotAt: applied), hold.index, firstPinned - 1)
     let first = core.terms.firstIndex
     var (bytes, last) = (0, LogIndex?.none)
     for segment in engine.manifest.segments {
@@ -59,8 +59,29 @@ extension Node {
     reclaimDeadline = nil
     if let newest = snapshots.newest, newest.position.index == applied, let last = reclaimableIndex
     {
-      step(.compact(through: min(last, newest.boundary.index)))
+      compact(through: min(last, newest.boundary.index))
     }
+    takeSnapshotIfDue()
+  }
+
+  // MARK: Pins
+
+  /// Compacts the log through `index`, or as soon as no reader needs those entries.
+  mutating func compact(through index: LogIndex) {
+    let last = limitToPins(index)
+    step(.compact(through: last))
+  }
+
+  /// Returns the index through which the log may be compacted now, and remembers the remainder.
+  mutating func limitToPins(_ index: LogIndex) -> LogIndex {
+    if index >= firstPinned { delayedCompaction = max(delayedCompaction ?? 0, index) }
+    return min(index, firstPinned - 1)
+  }
+
+  /// Frees the space that pins have kept in use.
+  mutating func resumeCompaction() {
+    guard core.roleKind != .halted else { return }
+    if let index = delayedCompaction.take() { compact(through: min(index, hold.index)) }
     takeSnapshotIfDue()
   }
 }

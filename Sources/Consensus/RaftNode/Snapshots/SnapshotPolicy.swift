@@ -128,8 +128,7 @@ struct SnapshotSchedule {
   /// Returns whether to request a snapshot now.
   ///
   /// A result of `true` delays the next request by `policy.retryInterval`. This limits the rate of
-  /// requests if the state machine declines to take a snapshot. Publishing a snapshot ends the
-  /// delay.
+  /// requests if the state cannot be captured. Publishing a snapshot ends the delay.
   ///
   /// - Parameters:
   ///   - entries: The number of entries applied since the last snapshot.

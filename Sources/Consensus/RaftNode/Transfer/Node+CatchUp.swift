@@ -94,6 +94,6 @@ extension Node {
     guard index >= core.terms.firstIndex,
       index == target || engine.manifest.segments[0].end?.index ?? .max <= index
     else { return }
-    step(.compact(through: index))
+    compact(through: index)
   }
 }

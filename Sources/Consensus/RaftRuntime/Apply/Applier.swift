@@ -16,6 +16,7 @@ package final class Applier: @unchecked Sendable {
   private static let batchBytesMax = 1 << 20
 
   package let kind: ReplicaKind
+  package let timestamping: (any LeaderTimestamped.Type)?
   /// Nil after a failure or a shutdown.
   private var state: (any ReplicaState)?
   private var applied: LogIndex = 0
@@ -29,7 +30,9 @@ package final class Applier: @unchecked Sendable {
   /// A number that increases with each entry that is passed to the state. Thread-safe.
   var steps: UInt64 { startedIndex.load(ordering: .relaxed) }
 
-  package init(_ state: any ReplicaState) { (self.state, kind) = (state, state.kind) }
+  package init(_ state: any ReplicaState) {
+    (self.state, kind, timestamping) = (state, state.kind, state.timestamping)
+  }
 
   /// Loads the state at startup, and restores the snapshot if it is newer.
   ///
@@ -104,12 +107,9 @@ package final class Applier: @unchecked Sendable {
   }
 
   /// Captures the state for a snapshot.
-  ///
-  /// - Parameter isRequested: True for an explicit request, which the state machine cannot decline.
-  /// - Returns: Nil if the state machine declines an automatic snapshot.
-  package func capture(isRequested: Bool) throws -> (AppliedState, StateCapture)? {
+  package func capture() throws -> (AppliedState, StateCapture) {
     guard let state else { throw StateMachineUnavailable() }
-    guard let capture = try state.capture(isRequested: isRequested) else { return nil }
+    let capture = try state.capture()
     let write: StateCapture = { [kind] writer in
       try kind.writePrefix(to: &writer)
       try capture(&writer)

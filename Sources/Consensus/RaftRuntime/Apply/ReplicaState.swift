@@ -8,6 +8,8 @@ package import LogStorage
 /// one generic class creates both the state and its waiters.
 package protocol ReplicaState: AnyObject, Sendable {
   var kind: ReplicaKind { get }
+  /// The type of the state machine, if its commands contain the leader's time.
+  var timestamping: (any LeaderTimestamped.Type)? { get }
 
   /// Loads any state that survived the last run, and returns the index of its last entry.
   ///
@@ -31,8 +33,7 @@ package protocol ReplicaState: AnyObject, Sendable {
   /// Describes the state after the entry at `index`, which is the last applied entry.
   func summary(at index: LogIndex) -> AppliedState
 
-  /// Returns `nil` to decline an automatic snapshot.
-  func capture(isRequested: Bool) throws -> StateCapture?
+  func capture() throws -> StateCapture
 
   /// Restores a snapshot that ends at `index`, and returns the index of the state's last entry.
   ///
@@ -41,6 +42,7 @@ package protocol ReplicaState: AnyObject, Sendable {
 }
 
 extension ReplicaState {
+  package var timestamping: (any LeaderTimestamped.Type)? { nil }
   package func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?)
     -> LogIndex
   { 0 }

@@ -49,29 +49,23 @@ final class SnapshotCoordinator: @unchecked Sendable {
   }
 
   private func start() {
-    let isRequested = !queued.isEmpty
     current = Attempt(replies: exchange(&queued, with: []))
     io.run(on: .stateMachine) { [applier] _ in
-      Result { try applier.capture(isRequested: isRequested) }
+      Result { try applier.capture() }
     } then: { [self] in
       captureCompleted($0)
     }
   }
 
-  private func captureCompleted(_ result: Result<(AppliedState, StateCapture)?, any Error>) {
+  private func captureCompleted(_ result: Result<(AppliedState, StateCapture), any Error>) {
     switch result {
-    case .success(let (applied, state)?):
+    case .success(let (applied, state)):
       current?.index = applied.index
       capture = state
       context.step(.snapshotCaptured(applied.index, firstRetained: applied.firstRetained))
       // If the node needs the captured state, the step above has already called `save`. Otherwise,
       // for example if an existing snapshot is at least as recent, discard the state.
       capture = nil
-    case .success(nil):
-      current = nil
-      let reason = "the state machine declined an automatic snapshot"
-      if exchange(&lastFailure, with: reason) != reason { reporter.automaticSnapshotDeclined() }
-      startIfRequested()
     case .failure(let error):
       let reason = "cannot capture the state machine: \(error)"
       recordFailure(reason)

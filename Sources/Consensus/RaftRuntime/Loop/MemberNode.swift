@@ -1,4 +1,5 @@
 import DequeModule
+import LogFormat
 import RaftNode
 
 /// The `Node`, together with the runtime state that exists only while its log is open.
@@ -37,6 +38,12 @@ final class MemberNode: @unchecked Sendable {
     storage.unrepairedFileCount = damage.unrepaired.count
     if applyScheduler.unreadableIndex > node.applied { storage.isBlockedOnRepair = true }
     return storage
+  }
+
+  /// See `Node.firstPinned`.
+  var firstPinned: LogIndex {
+    get { node.firstPinned }
+    set { node.firstPinned = newValue }
   }
 
   /// Queues an event.

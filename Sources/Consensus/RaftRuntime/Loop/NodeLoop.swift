@@ -20,6 +20,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   private(set) var stage = NodeStage.idle
   let proposals: ProposalPipeline
   let subscriptions: CommitSubscriptions
+  let pins: LogPins
   let monitor: ReadinessMonitor
   let waiters = LaneWaiters()
 
@@ -59,6 +60,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     peers = PeerManager(options, host: host)
     proposals = ProposalPipeline(options, host: host)
     subscriptions = CommitSubscriptions(host: host, io: io)
+    pins = LogPins(host: host)
     monitor = ReadinessMonitor(
       options, host: host, io: io, applier: applier, proposals: proposals, peers: peers)
   }

@@ -253,11 +253,6 @@ final class NodeReporter: @unchecked Sendable {
   func snapshotFailed(_ reason: String) {
     logger.error("snapshot failed", metadata: ["reason": "\(reason)"])
   }
-
-  func automaticSnapshotDeclined() {
-    logger.notice(
-      "state machine declined an automatic snapshot; the log grows until a snapshot is taken")
-  }
 }
 
 extension LossRecord {

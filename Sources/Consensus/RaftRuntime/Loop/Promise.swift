@@ -24,20 +24,26 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
   }
 
   private let state = Mutex(State())
+  private let onCompletion: (@Sendable (Outcome) -> Void)?
 
-  package init() {}
+  package init() { onCompletion = nil }
+
+  /// Creates a promise that calls `onCompletion` on the thread that completes it.
+  init(onCompletion: @escaping @Sendable (Outcome) -> Void) { self.onCompletion = onCompletion }
 
   func succeed(_ value: Value) { complete(.success(value)) }
   func fail(_ error: Failure) { complete(.failure(error)) }
 
   package func complete(_ outcome: Outcome) {
-    let waiters = state.withLock { state -> [Waiter] in
-      guard state.outcome == nil else { return [] }
+    let waiters = state.withLock { state -> [Waiter]? in
+      guard state.outcome == nil else { return nil }
       state.outcome = outcome
       defer { state.waiters = [] }
       return state.waiters
     }
+    guard let waiters else { return }
     for waiter in waiters { unsafe waiter.continuation.resume(returning: outcome) }
+    onCompletion?(outcome)
   }
 
   /// Waits for the result, ignoring cancellation.

@@ -32,7 +32,7 @@ package final class LogReplica: ReplicaState, @unchecked Sendable {
     AppliedState(index: index, firstRetained: state.startIndex, retention: state)
   }
 
-  package func capture(isRequested: Bool) -> StateCapture? {
+  package func capture() -> StateCapture {
     { [state] in try $0.write(state.encoded) }
   }
 

@@ -17,6 +17,9 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
   }
 
   package var kind: ReplicaKind { .inMemory }
+  package var timestamping: (any LeaderTimestamped.Type)? {
+    Machine.self as? any LeaderTimestamped.Type
+  }
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
     guard entry.kind == .data else { return }
@@ -50,11 +53,7 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
     AppliedState(index: index, firstRetained: machine.firstRetainedIndex)
   }
 
-  package func capture(isRequested: Bool) throws -> StateCapture? {
-    guard isRequested || (machine as? any SnapshotDeclining)?.allowsAutomaticSnapshots ?? true
-    else {
-      return nil
-    }
+  package func capture() throws -> StateCapture {
     let (records, state) = (keys.allRecords, try machine.snapshot())
     return { writer in
       for record in records { try writer.write(record: record.encoded) }

@@ -173,7 +173,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     AppliedState(index: index, firstRetained: firstRetained)
   }
 
-  package func capture(isRequested: Bool) throws -> StateCapture? {
+  package func capture() throws -> StateCapture {
     let database = try executor.run { [machine] in try await machine.snapshot() }
     return { [group] writer in
       var prefix = ByteWriter(capacity: 16)

@@ -109,7 +109,10 @@ extension StateMachine where Self: Codable & Sendable {
   }
 }
 
-/// A state machine that can decline automatic snapshots.
-package protocol SnapshotDeclining {
-  var allowsAutomaticSnapshots: Bool { get }
+/// A state machine whose commands contain the time of the leader's wall clock.
+package protocol LeaderTimestamped: SendableMetatype {
+  /// Returns `payload` with the given time, in milliseconds since the Unix epoch. The leader calls
+  /// this method for entries that followers forward. It must accept any payload, and must preserve
+  /// its size.
+  static func replacingTime(in payload: Bytes, with time: UInt64) -> Bytes
 }

@@ -8,7 +8,7 @@ import Synchronization
 ///
 /// Blocked stream readers are woken only between transactions, so they never see a partially
 /// applied transaction.
-package struct KeyspaceMachine: StateMachine, SnapshotDeclining {
+package struct KeyspaceMachine: StateMachine {
   /// The result of applying a transaction.
   package struct Output: Sendable {
     /// The log index of the transaction.
@@ -18,10 +18,6 @@ package struct KeyspaceMachine: StateMachine, SnapshotDeclining {
   }
 
   package private(set) var keyspace: Keyspace
-  /// Whether the node may take snapshots automatically. Becomes `false` once the state machine
-  /// applies an entry that is not a transaction. Snapshots do not contain such entries, so the
-  /// compaction that follows a snapshot would lose them.
-  package private(set) var allowsAutomaticSnapshots = true
   let blockedReaders = BlockedReaders()
   let usage: KeyspaceUsage
 
@@ -39,7 +35,6 @@ package struct KeyspaceMachine: StateMachine, SnapshotDeclining {
   {
     // An entry that is not a transaction, such as a line of text, does not affect the keyspace.
     guard let transaction = try CommittedTransaction(decoding: payload.span) else {
-      allowsAutomaticSnapshots = false
       return Output(index: context.index, replies: [])
     }
     let streams = blockedReaders.isEmpty ? [] : transaction.appendedStreams

@@ -20,8 +20,7 @@ struct Serve: ParsableCommand {
       With --stdin, the node proposes each line of standard input, even if it is not the leader. \
       For each line, in order, it prints the committed index, or `unknown` if the line may or may \
       not have been committed. The node keeps running after the input ends. Snapshots do not \
-      contain these lines, so proposing a line disables automatic snapshots. After a manual \
-      snapshot, compaction can delete the lines permanently.
+      contain these lines, so compaction eventually deletes them.
 
       On SIGINT, SIGTERM or SIGHUP, the node sends pending replies, transfers leadership, closes \
       the log and exits with status 0. A second signal terminates it immediately.
