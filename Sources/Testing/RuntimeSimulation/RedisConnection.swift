@@ -3,22 +3,39 @@ import NIOCore
 import NIOEmbedded
 import RESPCodec
 import RESPServer
+import RaftLogTesting
 
 /// The client's end of a connection to the production server handler, over an embedded channel.
-final class RedisConnection: ChannelDuplexHandler {
+final class RedisConnection: ChannelDuplexHandler, @unchecked Sendable {
   typealias InboundIn = ByteBuffer
   typealias OutboundIn = ByteBuffer
 
   private let channel = EmbeddedChannel()
+  private let host: SimulatedHost
   private var received: [UInt8] = []
   private var consumed = 0
   private var reader: CheckedContinuation<Void, Never>?
   /// Whether `disconnect` was called, as opposed to the server closing the connection.
   private(set) var wasDisconnected = false
 
-  init(to service: ClientService) throws {
+  init(to service: ClientService, on host: SimulatedHost) throws {
+    self.host = host
     try channel.pipeline.syncOperations.addHandlers([self, service.makeHandler()])
     channel.connect(to: try SocketAddress(unixDomainSocketPath: "client"), promise: nil)
+  }
+
+  static func encode(_ arguments: [String]) -> [UInt8] {
+    Array(
+      arguments.reduce("*\(arguments.count)\r\n") { $0 + "$\($1.utf8.count)\r\n\($1)\r\n" }.utf8)
+  }
+
+  /// Lets the timers of the server's handler follow the simulated clock. They stand still otherwise.
+  func startTimers() {
+    host.execute(at: host.now + .milliseconds(10)) { [self] in
+      guard channel.isActive else { return }
+      channel.embeddedEventLoop.advanceTime(by: .milliseconds(10))
+      startTimers()
+    }
   }
 
   func send(_ bytes: some Sequence<UInt8>) throws {

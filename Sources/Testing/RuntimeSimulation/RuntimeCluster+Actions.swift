@@ -129,6 +129,7 @@ extension RuntimeCluster {
     if choice < 3, nodes.nodes.count < plan.nodes + 2 {
       added = NodeID(nodes.nodes.count + 1)
       try nodes.join(added)
+      didStart(added)
     }
     request(.membershipChange) { [added, address = nodes.address(of: added)] in
       switch choice {

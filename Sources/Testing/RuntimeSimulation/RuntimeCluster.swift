@@ -29,9 +29,11 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
       configuration.options = plan.options
       configuration.logger = oracle.logger
       // The Redis server waits for a leader itself.
-      configuration.requestTimeout = plan.clientKind == .redis ? .zero : plan.leaderTimeout
+      configuration.requestTimeout =
+        workload is any RedisServerWorkload ? .zero : plan.leaderTimeout
       return workload.makeNode(configuration)
     }
+    for node in nodes.nodes { didStart(node) }
   }
 
   func startTask(_ name: String, _ body: @escaping @Sendable () async -> Void) {
@@ -135,7 +137,10 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     oracle.note("restart node \(node)")
     resetConnections(of: node)
     try nodes.restart(node)
+    didStart(node)
   }
+
+  func didStart(_ node: NodeID) { workload.didStart(nodes[node], on: nodes.host(of: node)) }
 
   private func resetConnections(of node: NodeID) {
     for peer in nodes.nodes where peer != node {

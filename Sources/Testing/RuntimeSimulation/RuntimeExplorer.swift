@@ -34,7 +34,7 @@ package struct RuntimeExplorer {
     }
     do {
       switch plan.clientKind {
-      case .redis: try run(RedisWorkload(seed: clusterSeed))
+      case .redis: try run(RedisWorkload(RedisServers(plan, oracle), seed: clusterSeed))
       case .inMemory: try run(StateMachineWorkload<Registers>())
       case .persistent: try run(StateMachineWorkload<RegisterDatabase>(seed: clusterSeed &+ 1))
       case .log: try run(LogWorkload(usesPolicies: clusterSeed.isMultiple(of: 3)))

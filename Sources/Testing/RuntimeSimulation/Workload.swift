@@ -9,6 +9,9 @@ protocol Workload: Sendable {
   /// Creates a node, each time that it starts.
   func makeNode(_ configuration: NodeConfiguration) -> Node
 
+  /// Starts the services that accompany a node, each time that the node has started.
+  func didStart(_ node: Node, on host: SimulatedHost)
+
   /// Sends a few requests as one client and reports their outcomes to the oracle.
   ///
   /// Clients have no timeouts, so a request that a node never completes fails the liveness phase.
@@ -31,6 +34,7 @@ protocol Workload: Sendable {
 }
 
 extension Workload {
+  func didStart(_ node: Node, on host: SimulatedHost) {}
   func waitForEntries(on node: NodeID, of cluster: RuntimeCluster<Self>) async {}
   func disconnectClients(of node: NodeID) {}
 }
