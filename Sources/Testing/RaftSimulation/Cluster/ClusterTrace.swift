@@ -43,6 +43,7 @@ extension NodeEvent {
     case .scrub: "scrub"
     case .capacityMeasured: "capacityMeasured"
     case .applied: "applied"
+    case .unpinned: "unpinned"
     case .stateMachineFailed: "stateMachineFailed"
     case .peerObservedRollback: "peerObservedRollback"
     case .peerObservedTerm: "peerObservedTerm"
