@@ -19,6 +19,8 @@ extension Reply {
     case .nullArray: writer.writeUTF8(isRESP3 ? "_\r\n" : "*-1\r\n")
     case .array(let items): writer.writeAggregate("*", items, version)
     case .set(let items): writer.writeAggregate(isRESP3 ? "~" : "*", items, version)
+    case .pushes(let messages):
+      for items in messages { writer.writeAggregate(isRESP3 ? ">" : "*", items, version) }
     case .map(let pairs):
       writer.writeLine(isRESP3 ? "%" : "*", Int64(isRESP3 ? pairs.count : pairs.count * 2))
       writer.encode(pairs, version)

@@ -18,6 +18,8 @@ package enum Reply: Hashable, Sendable {
   case pairs([Pair])
   /// Human-readable text, encoded as a verbatim string in RESP3 and a bulk string in RESP2.
   case text(String)
+  /// Consecutive pub/sub messages, each encoded as a push in RESP3 and an array in RESP2.
+  case pushes([[Reply]])
 
   package struct Pair: Hashable, Sendable {
     package var key: Reply
@@ -38,6 +40,7 @@ package enum Reply: Hashable, Sendable {
     case .bulk(let bytes): bytes.count + 16
     case .integer, .null, .nullArray: 16
     case .array(let items), .set(let items): items.reduce(16) { $0 + $1.estimatedSize }
+    case .pushes(let messages): messages.reduce(0) { $0 + Reply.array($1).estimatedSize }
     case .map(let pairs), .pairs(let pairs):
       pairs.reduce(16) { $0 + $1.key.estimatedSize + $1.value.estimatedSize }
     }

@@ -19,12 +19,14 @@ enum ServerRequest {
   /// `WAIT`, which waits for replicas to receive this client's writes.
   case waitForReplicas(atLeast: Int64, timeoutMilliseconds: Int64)
   case raft(RaftCommand)
+  case sentinel(SentinelCommand)
 
   /// Whether the request changes the cluster, starts maintenance or concerns other clients.
   fileprivate var isAdministrative: Bool {
     switch self {
     case .info, .waitForReplicas, .clients(.info), .raft(.status), .raft(.members), .raft(.leader):
       false
+    case .sentinel: false
     case .clients, .raft: true
     }
   }
@@ -60,6 +62,8 @@ extension ClientState {
   ) throws(CommandError) -> DispatchResult {
     var cursor = Arguments(arguments)
     switch command {
+    case .ping where version == .resp2 && !subscriptions.isEmpty && arguments.count <= 2:
+      return .reply(.array([.bulk("pong"), .bulk(cursor.rest.first ?? [])]))
     case .ping, .echo: return .reply(try echo(command, arguments))
     case .hello: return .reply(try hello(&cursor))
     case .auth: return .reply(try authenticate(&cursor))
@@ -72,6 +76,13 @@ extension ClientState {
     case .reset:
       self = ClientState(id: id, options)
       return .reply(.simple("RESET"))
+    case .sentinel: return try SentinelCommand.dispatch(&cursor, serviceName: options.sentinelName)
+    case .role: return .serverRequest(.sentinel(.role))
+    case .subscribe, .psubscribe:
+      let confirmation = try subscriptions.subscribe(command, to: cursor.rest)
+      return .serverRequest(.sentinel(.subscribe(confirmation: confirmation)))
+    case .unsubscribe, .punsubscribe:
+      return .reply(subscriptions.unsubscribe(command, from: cursor.rest))
     case .client: return try dispatchClientCommand(&cursor)
     case .command: return .reply(try CommandTable.execute(&cursor))
     case .config: return .reply(try ServerParameters(options).execute(&cursor))

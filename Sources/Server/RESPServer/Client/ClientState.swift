@@ -14,6 +14,7 @@ struct ClientState: ~Copyable {
   var version = ProtocolVersion.resp2
   var name: [UInt8] = []
   var library = Library()
+  var subscriptions = SentinelSubscriptions()
   /// The user that the client acts as, or `nil` if it must authenticate first.
   var user: User?
   /// Whether reads use this node's possibly stale state and skip ReadIndex. Set by `READONLY`.
@@ -67,6 +68,7 @@ struct ClientState: ~Copyable {
   /// Validates and classifies a request without executing it.
   func classify(_ arguments: [[UInt8]]) -> RequestKind {
     do throws(CommandError) {
+      if !subscriptions.isEmpty { try subscriptions.checkIsAllowed(arguments[0]) }
       guard let keyCommand = KeyCommand.named(arguments[0]) else {
         let name = arguments[0].lowercasedString
         // `RAFT SESSION` goes through the log like a keyspace write.

@@ -4,6 +4,7 @@ import RESPKeyspace
 /// A command that operates on the connection, the node or the cluster instead of on keys.
 enum ServerCommand: String, CaseIterable {
   case ping, echo, hello, auth, select, quit, reset
+  case sentinel, role, subscribe, psubscribe, unsubscribe, punsubscribe
   case client, command, config, info
   case multi, exec, discard
   case wait, readonly, readwrite, raft
@@ -37,6 +38,10 @@ enum ServerCommand: String, CaseIterable {
     case .select: (2, "loading stale fast")
     case .quit: (-1, "noscript loading stale fast no_auth allow_busy")
     case .reset: (1, "noscript loading stale fast no_auth allow_busy")
+    case .sentinel: (-2, "noscript loading stale")
+    case .role: (1, "noscript loading stale fast")
+    case .subscribe, .psubscribe: (-2, "pubsub noscript loading stale")
+    case .unsubscribe, .punsubscribe: (-1, "pubsub noscript loading stale")
     case .client, .config, .raft: (-2, "noscript loading stale")
     case .command, .info: (-1, "loading stale")
     case .multi, .exec, .discard: (1, "noscript loading stale fast")

@@ -300,6 +300,11 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   private func startServerRequest(_ request: ServerRequest, _ ticket: ConnectionStateMachine.Ticket)
   {
+    if case .sentinel(let command) = request {
+      return service.sentinel.execute(command, from: self, since: service.host.now) { [self] in
+        finish(ticket, $0)
+      }
+    }
     let (service, writeIndex) = (service, lastWriteIndex)
     let task = Task {
       let reply = await service.execute(request, lastWriteIndex: writeIndex)
@@ -365,6 +370,25 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       + "resp=\(connection.client.version.rawValue) "
       + "lib-name=\(text(connection.client.library.name)) "
       + "lib-ver=\(text(connection.client.library.version))"
+  }
+
+  // MARK: Sentinel support
+
+  var subscriptions: SentinelSubscriptions { connection.client.subscriptions }
+
+  /// The address to which the client has connected.
+  var localEndpoint: SentinelView.Address? {
+    guard let address = context?.channel.localAddress, let host = address.ipAddress else {
+      return nil
+    }
+    return address.port.map { (host, $0) }
+  }
+
+  /// Sends messages that the client has subscribed to.
+  func push(_ messages: Reply) {
+    guard !connection.isClosing else { return }
+    connection.enqueue(messages)
+    process()
   }
 
   // MARK: Closing

@@ -20,6 +20,7 @@ package final class ClientService: Sendable {
   let options: ServerOptions
   let logger: Logger
   let clients: ClientRegistry
+  let sentinel: SentinelService
   let admission: WriteAdmission
   let encoder = ReplyEncoder()
   private let startedAt: Duration
@@ -35,6 +36,7 @@ package final class ClientService: Sendable {
     (self.log, self.host, self.options, self.logger) = (log, host, options, logger)
     startedAt = host.now
     clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax)
+    sentinel = SentinelService(log, on: host, options, clients)
     admission = WriteAdmission(log, logger: logger)
   }
 
@@ -66,7 +68,7 @@ package final class ClientService: Sendable {
     case .waitForReplicas(let count, let timeout):
       await .integer(
         waitForReplicas(of: lastWriteIndex, atLeast: count, timeoutMilliseconds: timeout))
-    case .clients: preconditionFailure("CLIENT subcommands must run on the event loop")
+    case .clients, .sentinel: preconditionFailure("the request must run on the event loop")
     }
   }
 

@@ -47,6 +47,14 @@ struct ServeOptions: ParsableArguments {
 
   @Option(
     help: .init(
+      """
+      The service name that Redis Sentinel clients ask for. Use the same name on all nodes. \
+      (default: raftlog)
+      """, valueName: "name"))
+  var sentinelName: String?
+
+  @Option(
+    help: .init(
       "How long a command waits for a leader before it fails with CLUSTERDOWN. (default: 3s)",
       valueName: "duration"))
   var leaderTimeout: String?

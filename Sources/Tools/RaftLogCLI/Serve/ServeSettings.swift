@@ -98,8 +98,15 @@ struct ServeSettings {
     let client = try sources.address("client") ?? (isAlone ? (host: "127.0.0.1", port: 6379) : nil)
     clientAddress = try Self.advertisedAddress(
       of: client, peerHost: peers.first { $0.id == number }?.host, sources)
+    let sentinelName = sources["sentinel-name"]
+    // The fields of a Sentinel event are separated by spaces.
+    if let name = sentinelName, name.isEmpty || name.utf8.contains(where: { $0 <= 0x20 }) {
+      throw CommandFailure(
+        .usage, "sentinel-name: invalid name '\(name)'; use a name without spaces")
+    }
     server = client.map { host, port in
       var server = ServerOptions(host: host, port: port)
+      server.sentinelName = sentinelName ?? server.sentinelName
       server.password = password
       server.adminPassword = adminPassword
       server.leaderTimeout = leaderTimeout ?? server.leaderTimeout
