@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 import signal
 from pathlib import Path
 
@@ -129,6 +130,39 @@ def test_wal_reports_an_external_benchmark():
     external = "other=echo recs/s=700 p50=5us p99=2ms {dir}/file"
     result = logbench(f"wal --only append --scenario '1 KiB x 1 ' --compare '{external}' {BRIEFLY}")
     assert has_line(result.stdout, "^  other +700 .* 5 +2000 *$")
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize(
+    "arguments, rows",
+    [
+        ("large --large-bytes 4000000", 9),
+        ("small --small-records 5000", 2),
+        ("cleaning --cleaning-bytes 4000000 --retained-bytes 1000000", 3),
+    ],
+)
+def test_streams_compares_measurements_with_their_targets(arguments, rows):
+    result = logbench(f"streams --json --only {arguments}")
+    targets = [record for record in result.records if "target" in record]
+    assert len(targets) == rows
+    # A file system in memory reports no bytes written.
+    assert all(row["median"] > 0 for row in targets if "written" not in row["target"])
+
+
+@pytest.mark.needs("redis-cli")
+def test_streams_compares_throughput_with_redis():
+    # Debian's redis-tools has only redis-check-rdb, which acts as a server if it is named like one.
+    Path("redis-server").symlink_to(shutil.which("redis-server") or shutil.which("redis-check-rdb"))
+    sizes = "--old-records 2000 --seconds 0.2 --rounds 1"
+    result = logbench(f"streams --only throughput {sizes} --redis ./redis-server")
+    for target in ("XADD, 64", "XRANGE, 64", "XADD with"):
+        assert has_line(result.stdout, rf"^{target}.* 0\.[57]0 +[\d.]*[1-9].* (met|missed)$")
+
+
+def test_streams_checks_the_free_disk_space_first():
+    result = logbench(f"streams --large-bytes {10**15}", FAILURE)
+    assert has_line(result.stderr, "'large' needs .* of disk space")
+    assert not result.stdout
 
 
 def test_core_reports_throughput():

@@ -1,4 +1,5 @@
 import ArgumentParser
+import LogFormat
 import LogStorage
 import RaftLogToolSupport
 
@@ -119,4 +120,6 @@ struct ClientLoad {
   var pipeline = 1
   /// Whether clients send `GET` instead of `SET`.
   var isReadOnly = false
+  /// Generates the arguments of each command, which replaces `SET` or `GET`.
+  var command: (@Sendable (inout SplitMix64) -> [[UInt8]])?
 }

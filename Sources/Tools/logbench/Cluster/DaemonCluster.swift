@@ -2,7 +2,7 @@ import LogIO
 import RaftClusterTools
 import RaftLogToolSupport
 
-/// A cluster of three `raftlog` processes, driven by Redis clients connected to the leader.
+/// A cluster of `raftlog` processes, driven by Redis clients connected to the leader.
 struct DaemonCluster: SystemUnderTest {
   let nodes: LocalCluster
 
@@ -10,11 +10,12 @@ struct DaemonCluster: SystemUnderTest {
   ///
   /// - Parameters:
   ///   - path: The directory to create for the nodes' data.
+  ///   - count: The number of nodes.
   ///   - options: Additional command-line arguments for every node.
-  init(in path: String, options: [String] = []) throws {
+  init(in path: String, count: Int = 3, options: [String] = []) throws {
     _ = try POSIXDirectory(path: path, create: true)
     nodes = try LocalCluster(
-      count: 3, in: path, executable: ChildProcess.sibling("raftlog"), options: options)
+      count: count, in: path, executable: ChildProcess.sibling("raftlog"), options: options)
   }
 
   func shutdown() throws { nodes.killAll() }

@@ -1,8 +1,9 @@
 import LogBuffers
+import LogFormat
 import NIOCore
 import NIOPosix
 
-/// A Redis client that repeatedly sets or gets its own key, waiting for the replies each time.
+/// A Redis client that repeatedly sends the commands of a `ClientLoad` and waits for the replies.
 ///
 /// Error replies do not count toward throughput. Mutable state is confined to the event loop.
 final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
@@ -10,7 +11,9 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
   typealias OutboundOut = ByteBuffer
 
   private let pipeline: Int
-  private let request: ByteBuffer
+  private let command: (@Sendable (inout SplitMix64) -> [[UInt8]])?
+  private var random = SplitMix64(seed: .random(in: 0 ... .max))
+  private var request: ByteBuffer
   private let promise: EventLoopPromise<ClusterSample>
   private var sample = ClusterSample()
   private var deadline: UInt64 = 0
@@ -19,19 +22,14 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
 
   private init(_ number: Int, _ load: ClientLoad, _ loop: any EventLoop) {
     pipeline = load.pipeline
+    command = load.command
     promise = loop.makePromise()
-    let key = "client:\(number)"
+    let key = Array("client:\(number)".utf8)
     var request = ByteBuffer()
-    for _ in 0..<load.pipeline {
-      if load.isReadOnly {
-        request.writeString("*2\r\n$3\r\nGET\r\n$\(key.utf8.count)\r\n\(key)\r\n")
-      } else {
-        let value = Payloads.random(count: 1, bytes: load.bytes)[0]
-        request.writeString(
-          "*3\r\n$3\r\nSET\r\n$\(key.utf8.count)\r\n\(key)\r\n$\(value.count)\r\n")
-        request.writeBytes(value.array)
-        request.writeString("\r\n")
-      }
+    for _ in 0..<load.pipeline where load.command == nil {
+      let value = Payloads.random(count: 1, bytes: load.bytes)[0].array
+      request.writeCommand(
+        load.isReadOnly ? [Array("GET".utf8), key] : [Array("SET".utf8), key, value])
     }
     self.request = request
   }
@@ -82,6 +80,10 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
   }
 
   private func send(on channel: any Channel) {
+    if let command {
+      request.clear()
+      for _ in 0..<pipeline { request.writeCommand(command(&random)) }
+    }
     sendTime = Clock.nanoseconds
     replies = ReplyCounter()
     channel.writeAndFlush(request, promise: nil)
@@ -89,7 +91,7 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
     let bytes = unwrapInboundIn(data)
-    guard replies.scan(bytes.readableBytesView), replies.count <= pipeline else {
+    guard replies.scan(bytes.readableBytesSpan), replies.count <= pipeline else {
       return promise.fail(BenchmarkError(reason: "unexpected reply '\(String(buffer: bytes))'"))
     }
     guard replies.count == pipeline else { return }
@@ -106,49 +108,81 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
   }
 }
 
-/// Counts the RESP replies in a byte stream without decoding their contents.
-private struct ReplyCounter {
-  private enum State {
-    case betweenReplies
-    /// In a reply's first line. For a bulk string, `length` accumulates the digits read so far.
-    case line(length: Int?)
-    /// In the body of a bulk string. `remaining` includes the trailing CRLF.
-    case bulkString(remaining: Int)
+extension ByteBuffer {
+  fileprivate mutating func writeCommand(_ arguments: [[UInt8]]) {
+    writeString("*\(arguments.count)\r\n")
+    for argument in arguments {
+      writeString("$\(argument.count)\r\n")
+      writeBytes(argument)
+      writeString("\r\n")
+    }
   }
+}
 
+/// Counts the RESP2 replies in a byte stream without decoding their contents.
+private struct ReplyCounter {
   private(set) var count = 0
   /// The number of error replies, which are also included in `count`.
   private(set) var errorCount = 0
-  private var state = State.betweenReplies
+  /// The type prefix of the current line, or `nil` between lines.
+  private var prefix: UInt8?
+  /// The length of a bulk string or an array, from the digits read so far.
+  private var length = 0
+  /// The unread bytes in the body of a bulk string, including the trailing CRLF.
+  private var bodyBytes = 0
+  /// The number of values that the current reply still lacks.
+  private var missingValues = 1
 
-  /// Counts the replies in `bytes`. Returns `false` if a reply is not a simple string, an error or
-  /// a non-null bulk string.
-  mutating func scan(_ bytes: ByteBufferView) -> Bool {
-    var offset = bytes.startIndex
-    while offset < bytes.endIndex {
-      let byte = bytes[offset]
-      switch state {
-      case .betweenReplies:
-        guard "+-$".utf8.contains(byte) else { return false }
-        if byte == UInt8(ascii: "-") { errorCount += 1 }
-        state = .line(length: byte == UInt8(ascii: "$") ? 0 : nil)
-      case .line(let length):
-        if byte == UInt8(ascii: "\n") {
-          state = length.map { .bulkString(remaining: $0 + 2) } ?? .betweenReplies
-          if length == nil { count += 1 }
-        } else if let length, byte != UInt8(ascii: "\r") {
-          // This also rejects the length -1, which means that the key does not exist.
-          guard (UInt8(ascii: "0")...UInt8(ascii: "9")).contains(byte) else { return false }
-          state = .line(length: length * 10 + Int(byte - UInt8(ascii: "0")))
+  /// Counts the replies in `bytes`. Returns `false` if a value is not a simple string, an error, a
+  /// non-null bulk string or a non-empty array, because a read that finds nothing must not count.
+  mutating func scan(_ bytes: RawSpan) -> Bool {
+    var offset = 0
+    while offset < bytes.byteCount {
+      if bodyBytes > 0 {
+        let skipped = min(bodyBytes, bytes.byteCount - offset)
+        offset += skipped
+        bodyBytes -= skipped
+        if bodyBytes == 0 { endValue() }
+      } else {
+        guard scan(unsafe bytes.unsafeLoad(fromByteOffset: offset, as: UInt8.self)) else {
+          return false
         }
-      case .bulkString(let remaining):
-        let skipped = min(remaining, bytes.endIndex - offset)
-        offset += skipped - 1
-        state = skipped == remaining ? .betweenReplies : .bulkString(remaining: remaining - skipped)
-        if skipped == remaining { count += 1 }
+        offset += 1
       }
-      offset += 1
     }
     return true
+  }
+
+  private mutating func scan(_ byte: UInt8) -> Bool {
+    guard let prefix else {
+      (self.prefix, length) = (byte, 0)
+      return true
+    }
+    if byte == UInt8(ascii: "\n") { return endLine(prefix) }
+    guard prefix == UInt8(ascii: "$") || prefix == UInt8(ascii: "*"), byte != UInt8(ascii: "\r")
+    else { return true }
+    // This also rejects the length -1, which means that the key does not exist.
+    guard byte >= UInt8(ascii: "0"), byte <= UInt8(ascii: "9") else { return false }
+    length = length * 10 + Int(byte - UInt8(ascii: "0"))
+    return true
+  }
+
+  private mutating func endLine(_ type: UInt8) -> Bool {
+    prefix = nil
+    switch type {
+    case UInt8(ascii: "$"): bodyBytes = length + 2
+    case UInt8(ascii: "*") where length > 0: missingValues += length - 1
+    case UInt8(ascii: "+"): endValue()
+    case UInt8(ascii: "-"):
+      errorCount += 1
+      endValue()
+    default: return false
+    }
+    return true
+  }
+
+  private mutating func endValue() {
+    missingValues -= 1
+    if missingValues == 0 { (count, missingValues) = (count + 1, 1) }
   }
 }

@@ -10,20 +10,23 @@ import SystemPackage
   import Glibc
 #endif
 
-/// A single Redis server without persistence, used as the reference for read throughput.
+/// A single Redis server, used as a reference for throughput.
 struct RedisServer: SystemUnderTest {
   private let process: ChildProcess
-  private let port: Int
+  let port: Int
 
   /// Launches the server. A missing executable is detected later, by `runClientsWhenReady`.
-  init(_ program: String) throws {
+  ///
+  /// The server has no persistence unless `options` enable it.
+  init(_ program: String, options: [String] = []) throws {
     let port = try blocking { try await LocalCluster.reservePorts(1) }[0]
     self.port = port
     let devNull = try FileDescriptor.open(FilePath("/dev/null"), .writeOnly)
     defer { try? devNull.close() }
     // env(1) searches PATH for the program.
     process = try ChildProcess(
-      [program, "--bind", "127.0.0.1", "--port", "\(port)", "--save", "", "--daemonize", "no"],
+      [program, "--bind", "127.0.0.1", "--port", "\(port)", "--save", "", "--daemonize", "no"]
+        + options,
       executable: "/usr/bin/env", output: devNull, errors: devNull)
   }
 

@@ -79,6 +79,33 @@ enum PeakMemory {
   }
 }
 
+/// The memory and I/O counters of another process. Available only on Linux.
+struct ProcessCounters {
+  let residentBytes: Int
+  let peakResidentBytes: Int
+  /// The bytes that the process has caused to be written to storage.
+  let writtenBytes: Int
+  /// The bytes returned by read calls, also from the page cache, or the bytes fetched from storage
+  /// if that number is higher.
+  let readBytes: Int
+
+  init(of process: Int32?) throws {
+    let lines = ["status", "io"].flatMap { ProcFile.lines("/proc/\(process ?? 0)/\($0)") }
+    func value(_ name: String) throws -> Int {
+      let fields = lines.first { $0.hasPrefix("\(name):") }?.split(whereSeparator: \.isWhitespace)
+      guard let value = fields?.compactMap({ Int($0) }).first else {
+        throw BenchmarkError(
+          reason: "/proc has no \(name) for a node; the node has exited or this is not Linux")
+      }
+      return value
+    }
+    residentBytes = try value("VmRSS") << 10
+    peakResidentBytes = try value("VmHWM") << 10
+    writtenBytes = try value("write_bytes")
+    readBytes = try max(value("rchar"), value("read_bytes"))
+  }
+}
+
 /// The block device that holds a directory.
 struct Disk {
   /// The device number used in `/proc/diskstats`, or `nil` if it is unavailable.

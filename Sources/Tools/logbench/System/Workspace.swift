@@ -1,7 +1,14 @@
+import CLogPOSIX
 import LogIO
 import RaftLogToolSupport
 import Synchronization
 import SystemPackage
+
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
 
 #if canImport(Darwin)
   import Darwin
@@ -46,6 +53,17 @@ final class Workspace: Sendable {
 
   /// The current counters for the host's CPUs and the workspace's disk.
   var hostCounters: HostCounters { .now(disk) }
+
+  /// The space available on the workspace's file system.
+  var freeBytes: Int { Int(clamping: unsafe raftlog_free_bytes(path)) }
+
+  /// Returns the disk space allocated to a file, or to a directory and its contents.
+  static func allocatedBytes(_ path: String) -> Int {
+    var status = stat()
+    guard unsafe lstat(path, &status) == 0 else { return 0 }
+    let names = (try? FileManager.default.contentsOfDirectory(atPath: path)) ?? []
+    return names.reduce(Int(status.st_blocks) * 512) { $0 + allocatedBytes("\(path)/\($1)") }
+  }
 
   /// Returns the path of `name` in the workspace, after deleting anything already at that path.
   func freshPath(_ name: String) -> String {
