@@ -72,6 +72,25 @@ import Testing
     #expect(try diskReads(for: 4) == first)
   }
 
+  @Test(arguments: [0, 1 << 20]) func batchIndexCacheKeepsSegmentsThatFit(bytesMax: Int) throws {
+    let disk = SimulatedDisk()
+    let fixture = try EngineFixture(on: disk, Self.useLargeSegments)
+    for i in 1...200 {
+      _ = try fixture.append("entry \(i)")
+      try fixture.runUntilIdle()
+    }
+    let segments = fixture.engine.manifest.segments
+    try #require(segments.count > 2)
+    let cache = BatchIndexCache(bytesMax: bytesMax)
+    let diskReads = try [0, 1, 0].map { segment in
+      let before = disk.readCount
+      let request = fixture.engine.readRequest(from: segments[segment].firstIndex)
+      _ = try request?.read(bytesMax: 1, in: disk, cache)
+      return disk.readCount - before
+    }
+    #expect((diskReads[2] < diskReads[0]) == (bytesMax > 0))
+  }
+
   /// A read that failed because of corruption succeeds once the bytes are correct again.
   ///
   /// The batch index from the first scan omits the corrupt batch. The failed read must clear that

@@ -22,8 +22,8 @@ final class NodeIO: Sendable {
   /// Indexed by `NodeLane.rawValue`.
   private let diskLanes: [DiskLane]
   /// The batch offsets of the segment that was last read for the state machine.
-  private let applyBatchCache = BatchIndexCache()
-  /// The batch offsets of the segment that was last read for a peer or a subscriber.
+  private let applyBatchCache = BatchIndexCache(bytesMax: 0)
+  /// The batch offsets of the segments that were last read for peers and subscribers.
   private let readerBatchCache = BatchIndexCache()
 
   init(_ directory: any StorageDirectory, host: any NodeHost, reporter: NodeReporter) {

@@ -2,27 +2,45 @@ import LogFormat
 import LogRecovery
 import Synchronization
 
-/// Caches the batch index of the most recently read segment.
+/// Caches the batch indexes of the most recently read segments.
 ///
 /// A batch index lists the location of each batch in a segment file. Without this cache, each read
 /// would load the index from the footer again, or scan every frame if a crash left the segment
 /// without a footer. The cache key is the segment's entire manifest record, so any change to that
 /// record causes a cache miss.
 package final class BatchIndexCache: Sendable {
-  private let cached = Mutex<(record: SegmentRecord, batches: [BatchLocation])?>(nil)
+  private typealias Item = (record: SegmentRecord, batches: [BatchLocation])
 
-  package init() {}
+  private static let segmentsMax = 16
+  private let bytesMax: Int
+  /// Ordered from the least to the most recently used.
+  private let items = Mutex<[Item]>([])
+
+  /// Creates a cache. The most recently used index is kept even if it exceeds `bytesMax`.
+  package init(bytesMax: Int = 4 << 20) { self.bytesMax = bytesMax }
 
   /// Returns the batch index of `record`, calling `load` on a cache miss.
   func batches(
     of record: SegmentRecord, _ load: () throws -> [BatchLocation]
   ) rethrows -> [BatchLocation] {
-    if let entry = cached.withLock({ $0 }), entry.record == record { return entry.batches }
-    let batches = try load()
-    cached.withLock { $0 = (record, batches) }
+    let cached = items.withLock { items in
+      items.lastIndex { $0.record == record }.map { items.remove(at: $0).batches }
+    }
+    let batches = try cached ?? load()
+    items.withLock { items in
+      items.append((record, batches))
+      var bytes = items.reduce(0) { $0 + Self.bytes(of: $1) }
+      while items.count > (bytes > bytesMax ? 1 : Self.segmentsMax) {
+        bytes -= Self.bytes(of: items.removeFirst())
+      }
+    }
     return batches
   }
 
+  private static func bytes(of item: Item) -> Int {
+    item.batches.capacity * MemoryLayout<BatchLocation>.stride
+  }
+
   /// Empties the cache and frees its memory.
-  package func clear() { cached.withLock { $0 = nil } }
+  package func clear() { items.withLock { $0 = [] } }
 }
