@@ -65,6 +65,30 @@ import Testing
     #expect(try payload(at: 30, of: fixture.node, on: fixture.disk) == Bytes("entry 30."))
   }
 
+  /// The entries that are kept for lagging followers do not include formerly retained ones.
+  @Test func segmentsAreDeletedWhenNothingIsRetainedAnyMore() throws {
+    let fixture = try makeSoleVoter(retainingFrom: 1)
+    fixture.firstRetained = nil
+    _ = fixture.propose([Bytes("delete")])
+    #expect(fixture.snapshotRequestCount == 1)
+    fixture.takeSnapshot(Bytes("state"), at: 41)
+    #expect(fixture.node.firstIndex == 41)
+  }
+
+  @Test func pinDelaysCompaction() throws {
+    let fixture = try makeSoleVoter(retainingFrom: 1)
+    fixture.node.firstPinned = 10
+    fixture.firstRetained = 41
+    _ = fixture.propose([Bytes("trim")])
+    fixture.takeSnapshot(Bytes("state"), at: 41)
+    fixture.step(.capacityMeasured(1))
+    for _ in 0..<3 { fixture.advanceTime(.seconds(1)) }
+    #expect(try payload(at: 10, of: fixture.node, on: fixture.disk) == Bytes("entry 10."))
+    fixture.node.firstPinned = .max
+    fixture.step(.unpinned)
+    #expect(fixture.node.firstIndex == 41)
+  }
+
   @Test func fullDiskDoesNotCompactRetainedEntries() throws {
     let fixture = try makeSoleVoter(retainingFrom: 5)
     fixture.disk.capacity = 0
@@ -80,6 +104,49 @@ import Testing
     fixture.takeSnapshot(Bytes("state"), at: 41)
     let file = try SnapshotFile("snapshot-41-1", group: fixture.node.group, in: fixture.disk)
     #expect(file.info.boundary == LogPosition(term: 1, index: 29))
+  }
+
+  // MARK: Snapshots and space
+
+  @Test func snapshotIsDueAfterEightTimesItsSize() throws {
+    var options = NodeOptions()
+    options.engine.compression = .none
+    options.snapshots = SnapshotPolicy()
+    options.snapshots?.logBytes = 64 << 10
+    let fixture = try SingleNodeFixture(options)
+    fixture.firstRetained = 1
+    var random = SplitMix64(seed: 1)
+    let block = Bytes((0..<100_000).map { _ in UInt8.random(in: 0...255, using: &random) })
+    fixture.takeSnapshot(block, at: 1)
+    for _ in 0..<7 { _ = fixture.propose([block]) }
+    #expect(fixture.snapshotRequestCount == 0)
+    _ = fixture.propose([block])
+    #expect(fixture.snapshotRequestCount == 1)
+  }
+
+  @Test func estimateOfSnapshotCountsTowardFullDisk() throws {
+    let fixture = try SingleNodeFixture()
+    (fixture.firstRetained, fixture.snapshotBytes) = (1, 0)
+    let block = Bytes("record")
+    for _ in 0..<1500 { _ = fixture.propose([block]) }
+    fixture.step(.capacityMeasured(40 << 20))
+    #expect(fixture.node.isDiskFull == false)
+    fixture.snapshotBytes = 12 << 20
+    _ = fixture.propose([block])
+    fixture.step(.capacityMeasured(40 << 20))
+    #expect(fixture.node.isDiskFull == true)
+  }
+
+  /// The state machine reports what it retains only after it has applied an entry.
+  @Test func restartedNodeDoesNotCountRetainedLogAsSnapshotGrowth() throws {
+    let fixture = try SingleNodeFixture()
+    fixture.firstRetained = 1
+    for _ in 0..<3000 { _ = fixture.propose([Bytes("record")]) }
+    fixture.takeSnapshot(Bytes("state"), at: 2)
+    try fixture.reopen()
+    fixture.appliesEntries = false
+    fixture.step(.capacityMeasured(40 << 20))
+    #expect(fixture.node.isDiskFull == false)
   }
 
   // MARK: Catching up

@@ -13,7 +13,7 @@ import Testing
 /// applied immediately.
 final class SingleNodeFixture {
   let disk = SimulatedDisk()
-  private(set) var node: Node
+  var node: Node
   private(set) var outcomes: [RequestID: RequestOutcome] = [:]
   private(set) var halt: HaltReason?
   private(set) var isClosed = false
@@ -36,6 +36,8 @@ final class SingleNodeFixture {
   var appliesEntries = true
   /// The first index that the state machine retains, if any.
   var firstRetained: LogIndex?
+  /// The state machine's estimate of the size of its snapshot, if any.
+  var snapshotBytes: Int?
   /// Set to `false` to queue disk jobs until `runPendingJobs()` is called.
   var autoCompletes = true
   private var pendingJobs: [DiskJob] = []
@@ -159,7 +161,8 @@ final class SingleNodeFixture {
     case .sendChunk(let envelope, _): sent.append(envelope.message)
     case .restoreSnapshot(_, let uid): return .snapshotRestored(uid)
     case .apply(let index):
-      return appliesEntries ? .applied(index, firstRetained: firstRetained) : nil
+      guard appliesEntries else { return nil }
+      return .applied(index, firstRetained: firstRetained, snapshotBytes: snapshotBytes)
     case .captureSnapshot: snapshotRequestCount += 1
     case .saveSnapshot(let header): return .snapshotSaved(header.uid, Result { try save(header) })
     case .verifySnapshot(let file, let info):

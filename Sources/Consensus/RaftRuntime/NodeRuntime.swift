@@ -58,6 +58,9 @@ package final class NodeRuntime: Sendable {
     return member.node.term
   }
 
+  /// The log's disk usage, or nil unless the node is running. Call this on the event loop.
+  package var logSpace: LogSpace? { loop.stage.member?.node.logSpace }
+
   // MARK: Lifecycle
 
   package func start() { host.execute { [loop] in loop.start() } }

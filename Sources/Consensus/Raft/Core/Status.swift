@@ -177,6 +177,14 @@ extension RaftCore {
     }
   }
 
+  /// Whether this node is a leader that rejects growth because of its followers' disks.
+  package var areFollowersFull: Bool {
+    switch role {
+    case .leader(let leader): leader.areFollowersFull(server)
+    default: false
+    }
+  }
+
   /// The last entry that is both committed and locally durable.
   package var durableCommit: LogPosition? {
     server.log.position(at: min(server.log.commit, server.log.durable))

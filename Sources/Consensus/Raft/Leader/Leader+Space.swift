@@ -10,7 +10,12 @@ extension Leader {
     guard server.hasSpace else { return false }
     if proposal.freesSpace { return true }
     guard server.growthLimit > 0, proposal.bytes <= server.growthLimit else { return false }
-    return !peers.indices.contains { peers[$0].isDiskFull } || quorumHasSpace(server)
+    return !areFollowersFull(server)
+  }
+
+  /// Returns whether followers have reported full disks, and no quorum with space remains.
+  func areFollowersFull(_ server: borrowing ServerState) -> Bool {
+    peers.indices.contains { peers[$0].isDiskFull } && !quorumHasSpace(server)
   }
 
   /// Returns whether the reachable voters with space form a quorum.

@@ -112,6 +112,7 @@ extension Node {
   mutating func snapshotRestored(_ uid: UID) {
     guard let info = receiver.finishInstallation(of: uid) else { return }
     applied = max(applied, info.position.index)
+    adoptRetention(of: info)
     step(.snapshotInstalled(uid))
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
   }

@@ -272,15 +272,15 @@ extension Node {
   mutating func takeSnapshotIfDue() {
     let newest = snapshots.newest
     let last = newest?.position.index ?? 0
-    let mayReclaim = firstRetained != nil || newest?.boundary.index ?? 0 < last
-    let reclaimsSpace = mayReclaim && reclaimableIndex != nil
+    let reclaimsSpace = hasRetainedEntries && reclaimableIndex != nil
     if reclaimsSpace, reclaimDeadline == nil { reclaimDeadline = now + Self.reclaimInterval }
     guard !snapshots.isTaking, !receiver.isInstalling,
       schedule.isDue(
         entries: applied - min(applied, last),
         bytes: applied < recoveredLastIndex
           ? engine.bytes(after: last) - engine.bytes(after: applied) : nil,
-        lastSnapshotBytes: newest?.bytes ?? 0, reclaimsSpace: reclaimsSpace,
+        lastSnapshotBytes: newest?.bytes ?? 0, retainsEntries: firstRetained != nil,
+        reclaimsSpace: reclaimsSpace,
         isUrgent: space.needsSnapshot || hold.needsFreshSnapshot, at: now)
     else { return }
     effects.append(.captureSnapshot)
@@ -305,7 +305,7 @@ extension Node {
     snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
     reclaimDeadline = nil
     checkSpace()
-    if firstRetained != nil || info.boundary != info.position { takeSnapshotIfDue() }
+    if hasRetainedEntries { takeSnapshotIfDue() }
   }
 
   /// Starts to write a snapshot of the state captured at `index`.

@@ -27,8 +27,12 @@ package struct Node: ~Copyable {
   /// The index of the last entry that the state machine has applied. It is ahead of the log while
   /// the node is receiving the entries that its snapshot retains.
   package internal(set) var applied: LogIndex
-  /// The first index that the state machine retains, as it last reported.
+  /// The first index that the state machine retains, as it last reported or as its snapshot says.
   private(set) var firstRetained: LogIndex?
+  /// The last applied index at which `firstRetained` was set.
+  private(set) var lastRetainingIndex: LogIndex = 0
+  /// See `NodeEvent.applied`.
+  private(set) var snapshotBytesEstimate: Int?
   /// The first index that local readers still need, or `LogIndex.max`. It must be positive. The
   /// driver sets it between steps, and sends `NodeEvent.unpinned` after raising it.
   package var firstPinned = LogIndex.max
@@ -107,6 +111,13 @@ package struct Node: ~Copyable {
     snapshotScrubber = SnapshotScrubber(cycle: options.scrubCycle)
     self.applied = applied
     random = SplitMix64(seed: seed)
+    if let newest = snapshots.newest { adoptRetention(of: newest) }
+  }
+
+  /// Records what a state machine retains after it has been restored from a snapshot.
+  mutating func adoptRetention(of snapshot: SnapshotInfo) {
+    guard snapshot.boundary != snapshot.position else { return }
+    (firstRetained, lastRetainingIndex) = (snapshot.boundary.index + 1, snapshot.position.index)
   }
 
   // MARK: State
@@ -185,8 +196,9 @@ package struct Node: ~Copyable {
     case .capacityMeasured(let bytes):
       space.capacity = bytes
       checkSpace()
-    case .applied(let index, let firstRetained, let lastDataIndex):
-      self.firstRetained = firstRetained
+    case .applied(let index, let firstRetained, let lastDataIndex, let snapshotBytes):
+      if firstRetained != nil || self.firstRetained != nil { lastRetainingIndex = index }
+      (self.firstRetained, snapshotBytesEstimate) = (firstRetained, snapshotBytes)
       applied = max(applied, index)
       step(.applied(index, lastDataIndex: lastDataIndex))
       takeSnapshotIfDue()

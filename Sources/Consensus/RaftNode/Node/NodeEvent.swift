@@ -39,8 +39,11 @@ package enum NodeEvent: Sendable {
   /// The state machine has applied all entries through this index.
   ///
   /// `firstRetained` is the first index that the log must keep, or `nil` if the state machine
-  /// retains no entries. See `Event.applied` for `lastDataIndex`.
-  case applied(LogIndex, firstRetained: LogIndex? = nil, lastDataIndex: LogIndex = 0)
+  /// retains no entries. See `Event.applied` for `lastDataIndex`. A state machine that relocates
+  /// retained data sets `snapshotBytes` to the approximate size of its next snapshot.
+  case applied(
+    LogIndex, firstRetained: LogIndex? = nil, lastDataIndex: LogIndex = 0, snapshotBytes: Int? = nil
+  )
   /// The driver has raised `Node.firstPinned`.
   case unpinned
   /// The state machine failed to apply an entry or to restore a snapshot.

@@ -10,6 +10,15 @@ extension Node {
   /// How long reclaimable space waits for a new entry, which allows another snapshot.
   static var reclaimInterval: Duration { .seconds(1) }
 
+  /// Whether the log has entries that the state machine retains or used to retain. Their space is
+  /// reclaimed promptly even if the state machine has released them all.
+  var hasRetainedEntries: Bool {
+    firstRetained != nil || lastRetainingIndex >= core.terms.firstIndex
+  }
+
+  /// The last applied index that the state machine does not need.
+  var releasedIndex: LogIndex { min(max(firstRetained ?? .max, 1) - 1, applied) }
+
   /// Returns the boundary of a snapshot at `index`, which must be in the log. `firstRetained` comes
   /// from the application, so it is clamped between the previous boundary and the snapshot.
   func boundary(at index: LogIndex, firstRetained: LogIndex?) -> LogPosition {
@@ -27,14 +36,14 @@ extension Node {
     let policy = schedule.policy
     let limit = max(
       index - min(index, policy.entriesKept), engine.startIndex(ofLastBytes: policy.bytesKept) - 1)
-    return firstRetained == nil ? limit : max(limit, core.minPeerMatch)
+    return hasRetainedEntries ? max(limit, core.minPeerMatch) : limit
   }
 
   /// The end of the last segment that only the snapshots keep from being deleted. It is `nil` if
   /// all such segments together are smaller than the newest snapshot, or if snapshots are taken
   /// only on request.
   var reclaimableIndex: LogIndex? {
-    let released = min(max(firstRetained ?? .max, 1) - 1, applied)
+    let released = releasedIndex
     guard engine.manifest.segments[0].end?.index ?? .max <= released, schedule.policy.isAutomatic
     else { return nil }
     let limit = min(released, compactionLimit(forSnapshotAt: applied), hold.index, firstPinned - 1)

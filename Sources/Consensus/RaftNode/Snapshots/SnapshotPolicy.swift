@@ -21,8 +21,9 @@ public struct SnapshotPolicy: Hashable, Sendable {
   /// this trigger.
   ///
   /// The log must also have grown by the size of the previous snapshot, which bounds write
-  /// amplification for a large state. If the log has a quota, a snapshot is due at the latest when
-  /// the log has grown by a quarter of the quota.
+  /// amplification for a large state. While the state machine retains entries, it must have grown
+  /// by eight times that size. If the log has a quota, a snapshot is due at the latest when the log
+  /// has grown by a quarter of the quota.
   public var logBytes: Int? = 64 << 20
   /// The number of applied entries that triggers a snapshot. The default, `nil`, disables this
   /// trigger.
@@ -137,14 +138,15 @@ struct SnapshotSchedule {
   ///     entries that it has applied since that snapshot. The total includes unapplied entries, so
   ///     it could trigger a snapshot early in the replay, which would cover few of the entries.
   ///   - lastSnapshotBytes: The size of the last snapshot.
+  ///   - retainsEntries: Whether the state machine retains entries.
   ///   - reclaimsSpace: Whether a snapshot is needed to delete released segments.
   ///   - isUrgent: Whether the node is short of space. New entries, which may be deletions, then
   ///     end the backoff. Each state gets two attempts, because the first competes with the release
   ///     of the log's unused space.
   ///   - now: The current monotonic time.
   mutating func isDue(
-    entries: UInt64, bytes: Int? = nil, lastSnapshotBytes: Int, reclaimsSpace: Bool,
-    isUrgent: Bool, at now: Duration
+    entries: UInt64, bytes: Int? = nil, lastSnapshotBytes: Int, retainsEntries: Bool,
+    reclaimsSpace: Bool, isUrgent: Bool, at now: Duration
   ) -> Bool {
     guard entries > 0 else { return false }
     let isUrgent = isUrgent && policy.isAutomatic
@@ -153,9 +155,11 @@ struct SnapshotSchedule {
         entries != last.entries || !last.isRepeat
       else { return false }
     }
+    // A snapshot does not shrink a retained log. It only shortens the replay at the next start.
+    let growthMin = retainsEntries ? 8 * lastSnapshotBytes : lastSnapshotBytes
     let reachedByteLimit =
       policy.logBytes.map {
-        (bytes ?? bytesSinceSnapshot) >= min(max($0, lastSnapshotBytes), policy.logBytesMax)
+        (bytes ?? bytesSinceSnapshot) >= min(max($0, growthMin), policy.logBytesMax)
       }
       ?? false
     let reachedEntryLimit = policy.entries.map { entries >= $0 } ?? false

@@ -47,14 +47,23 @@ extension Node {
   /// The size of the entries that the newest snapshot does not make redundant.
   private var liveLogBytes: Int { engine.bytes(after: snapshots.newest?.boundary.index ?? 0) }
 
-  /// The amount by which the next snapshot may exceed the newest one. Entries that the state
-  /// machine retains stay in the log, so they do not count.
+  /// The size of the segments that the state machine has released since the newest snapshot.
+  private var releasedLogBytes: Int { liveLogBytes - engine.bytes(after: releasedIndex) }
+
+  /// The amount by which the next snapshot may exceed the newest one.
+  ///
+  /// Entries that the state machine retains stay in the log, so the growth of the log is only an
+  /// upper bound for such a state machine. It counts as constant in size unless it has an estimate.
   var snapshotGrowthBytes: Int {
-    guard firstRetained == nil, schedule.policy.isAutomatic else { return 0 }
+    guard schedule.policy.isAutomatic else { return 0 }
+    if hasRetainedEntries, let estimate = snapshotBytesEstimate {
+      return max(0, min(estimate - (snapshots.newest?.bytes ?? 0), schedule.bytesSinceSnapshot))
+    }
+    guard firstRetained == nil else { return 0 }
     // The schedule misses the entries that were unapplied when the snapshot was captured. The log
     // counts those, but its first segment may also contain entries that the snapshot covers.
-    let boundary = snapshots.newest?.boundary.index ?? 0
-    let first = engine.manifest.segments.last { $0.firstIndex <= boundary + 1 }
+    let last = snapshots.newest?.position.index ?? 0
+    let first = engine.manifest.segments.last { $0.firstIndex <= last + 1 }
     let laterSegments = first?.end.map { engine.bytes(after: $0.index) } ?? 0
     let unwritten = engine.unwrittenBytes
     return min(
@@ -79,18 +88,31 @@ extension Node {
       + min(engine.options.initialSegmentBytes, engine.options.segmentBytes)
   }
 
-  private var quotaBudget: SpaceBudget {
-    SpaceBudget(
-      limit: engine.options.bytesMax ?? .max, needed: logOverheadBytes + liveLogBytes,
-      used: logOverheadBytes + engine.bytes(after: 0))
+  /// Returns the space for a second copy of one segment, and of the data at the start of the next.
+  private func relocationReserve(of limit: Int) -> Int {
+    guard firstRetained != nil, snapshotBytesEstimate != nil else { return 0 }
+    let segment = max(limit / 16, engine.options.initialSegmentBytes)
+    return min(segment, engine.options.segmentBytes) + min(1 << 20, limit / 32)
   }
 
-  private var diskBudget: SpaceBudget {
-    let newest = snapshots.newest?.bytes ?? 0
-    let next = schedule.policy.isAutomatic ? newest + snapshotGrowthBytes : 0
+  var quotaBudget: SpaceBudget {
+    let limit = engine.options.bytesMax ?? .max
     return SpaceBudget(
-      limit: space.capacity ?? .max, needed: logOverheadBytes + liveLogBytes + newest + next,
-      used: fileBytes + next)
+      limit: limit, needed: logOverheadBytes + liveLogBytes,
+      used: logOverheadBytes + engine.bytes(after: 0),
+      relocationReserve: relocationReserve(of: limit))
+  }
+
+  var diskBudget: SpaceBudget {
+    let limit = space.capacity ?? .max
+    let (newest, growth) = (snapshots.newest?.bytes ?? 0, snapshotGrowthBytes)
+    let next = schedule.policy.isAutomatic ? newest + growth : 0
+    // If the log is retained, the next snapshot may free nothing, and another one must still fit.
+    let current = firstRetained == nil ? newest : newest + growth
+    return SpaceBudget(
+      limit: limit, needed: logOverheadBytes + liveLogBytes + current + next,
+      used: fileBytes + next,
+      relocationReserve: relocationReserve(of: limit))
   }
 
   /// The estimated size of the log and the published snapshots.
@@ -154,8 +176,9 @@ extension Node {
     let slack = min(quota.available - quota.margin, disk.available - disk.margin)
     // A snapshot during the replay at startup could miss the deletions at the end of the log.
     let hasReplayed = applied >= min(core.commitIndex, recoveredLastIndex)
-    space.needsSnapshot =
-      hasReplayed && (isDiskFull && snapshotMayFreeSpace || snapshotGrowthBytes > slack)
+    let isHalfUsed =
+      hasRetainedEntries ? releasedLogBytes > max(slack, 0) : snapshotGrowthBytes > slack
+    space.needsSnapshot = hasReplayed && (isDiskFull && snapshotMayFreeSpace || isHalfUsed)
   }
 
   /// Sets the sizes of the headroom and of new segments.
@@ -178,7 +201,7 @@ extension Node {
   }
 
   private static func error(exhausting budget: SpaceBudget, isQuota: Bool) -> LogError {
-    let needed = budget.needed + budget.margin
+    let needed = budget.needed + budget.relocationReserve + budget.margin
     return isQuota
       ? LogError(
         .quotaExceeded,

@@ -9,10 +9,14 @@ struct SpaceBudget {
   let needed: Int
   /// The space that the node occupies now. For a disk, this includes the next snapshot.
   let used: Int
+  /// The space that is set aside for relocating retained data before its segment can be deleted.
+  let relocationReserve: Int
 
   /// The space that remains for deletions and entries in flight when growth stops.
   var margin: Int { min(limit / 16, 64 << 20) }
-  var available: Int { limit - needed }
+  var available: Int { limit - needed - relocationReserve }
+  /// The space that relocation may use, which leaves half of the margin for deletions.
+  var relocationBytesMax: Int { limit - needed - margin / 2 }
   /// Whether the node should give up the space that it does not need.
   var isNearlyFull: Bool { used > limit - 2 * margin }
 

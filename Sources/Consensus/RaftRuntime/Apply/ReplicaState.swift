@@ -56,6 +56,8 @@ package struct AppliedState: Sendable {
   package var index: LogIndex
   /// The first index that the log must keep, or `nil` if it need not keep any applied entry.
   package var firstRetained: LogIndex?
+  /// Set only for a `RelocatingStateMachine`.
+  package var snapshotBytes: Int?
   /// Set only for a plain replicated log.
   package var retention: RetentionState?
 }

@@ -10,6 +10,8 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
   private var machine: Machine
   private var keys = IdempotencyTable()
   private let codec: CommandCodec<Machine.Command, Machine.Output>
+  private let snapshotBytes =
+    (Machine.self as? any RelocatingStateMachine.Type)?.estimator as? (Machine) -> Int
 
   package init(_ machine: sending Machine, codec: CommandCodec<Machine.Command, Machine.Output>) {
     self.machine = machine
@@ -50,7 +52,9 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
 
   package func summary(at index: LogIndex) -> AppliedState {
-    AppliedState(index: index, firstRetained: machine.firstRetainedIndex)
+    AppliedState(
+      index: index, firstRetained: machine.firstRetainedIndex,
+      snapshotBytes: snapshotBytes?(machine))
   }
 
   package func capture() throws -> StateCapture {

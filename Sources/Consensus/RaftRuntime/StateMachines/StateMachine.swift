@@ -109,6 +109,18 @@ extension StateMachine where Self: Codable & Sendable {
   }
 }
 
+/// A state machine that keeps data in the log, and proposes the oldest live data again to advance
+/// `firstRetainedIndex`. The node sets disk space aside for those proposals; see `LogSpace`.
+package protocol RelocatingStateMachine {
+  /// The approximate size of a snapshot of the current state. The node reads it after each batch.
+  var snapshotBytesEstimate: Int { get }
+}
+
+extension RelocatingStateMachine {
+  /// The getter of `snapshotBytesEstimate`. Casting it once avoids boxing the state for each batch.
+  static var estimator: Any { { (machine: Self) in machine.snapshotBytesEstimate } }
+}
+
 /// A state machine whose commands contain the time of the leader's wall clock.
 package protocol LeaderTimestamped: SendableMetatype {
   /// Returns `payload` with the given time, in milliseconds since the Unix epoch. The leader calls

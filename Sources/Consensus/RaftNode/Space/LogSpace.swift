@@ -1,0 +1,46 @@
+package import LogFormat
+import LogStorage
+import Raft
+
+/// The disk usage of the log, for a state machine that relocates the data that it retains.
+package struct LogSpace: Sendable {
+  package enum Pressure: Sendable {
+    case none
+    /// Less than a quarter of the limit is available.
+    case low
+    /// The node rejects growth, because of its own disk or those of its followers.
+    case full
+  }
+
+  /// The segments that have ended, oldest first. Only whole segments can be deleted.
+  package var segments: [(lastIndex: LogIndex, bytes: Int)]
+  /// The lower of the quota and the capacity of the disk, in bytes.
+  package var limitBytes: Int
+  /// The bytes that relocation may append without using the space for deletions and snapshots.
+  package var relocationBytesMax: Int
+  package var pressure: Pressure
+
+  package init(
+    segments: [(lastIndex: LogIndex, bytes: Int)], limitBytes: Int, relocationBytesMax: Int,
+    pressure: Pressure
+  ) {
+    self.segments = segments
+    self.limitBytes = limitBytes
+    self.relocationBytesMax = relocationBytesMax
+    self.pressure = pressure
+  }
+}
+
+extension Node {
+  package var logSpace: LogSpace {
+    let (quota, disk) = (quotaBudget, diskBudget)
+    let isLow = quota.available < quota.limit / 4 || disk.available < disk.limit / 4
+    return LogSpace(
+      segments: engine.manifest.segments.compactMap { segment in
+        segment.end.map { ($0.index, segment.seal?.size ?? $0.offset) }
+      },
+      limitBytes: min(quota.limit, disk.limit),
+      relocationBytesMax: isOutOfSpace ? 0 : min(quota.relocationBytesMax, disk.relocationBytesMax),
+      pressure: isDiskFull || core.areFollowersFull ? .full : isLow ? .low : .none)
+  }
+}
