@@ -27,11 +27,7 @@ import Testing
 
   @Test func snapshotRoundTrips() throws {
     var shell = Self.makePopulatedShell()
-    var records: [Bytes] = []
-    shell.keyspace.encode { records.append($0) }
-    #expect(records.count > 1)
-    var restored = Shell()
-    for record in records { try restored.keyspace.restoreRecord(record.span) }
+    var restored = try shell.restored()
     for line in [
       "DBSIZE", "GET key499", "XRANGE stream1 - +", "XREVRANGE stream2 + -", "XLEN stream0",
       "XADD stream0 3000 n m", "XADD stream0 * n m", "MGET key1 key2 key3",
@@ -53,8 +49,7 @@ import Testing
       } else {
         corrupt[Int(random.next() % UInt64(corrupt.count))] ^= UInt8(1 << (random.next() % 8))
       }
-      var keyspace = Keyspace()
-      do throws(FormatError) { try keyspace.restoreRecord(corrupt.rawSpan) } catch { rejected += 1 }
+      if (try? Keyspace(restoring: [Bytes(corrupt)])) == nil { rejected += 1 }
     }
     #expect(rejected > 100)
   }

@@ -16,16 +16,8 @@ import Testing
     try keyspace.apply(Transaction(time: 1, requests: requests)).map(\.reply)
   }
 
-  private func records(of keyspace: Keyspace) -> [Bytes] {
-    var records: [Bytes] = []
-    keyspace.encode { records.append($0) }
-    return records
-  }
-
   private func restoredCopy(of keyspace: Keyspace) throws -> Keyspace {
-    var copy = Keyspace()
-    for record in records(of: keyspace) { try copy.restoreRecord(record.span) }
-    return copy
+    try Keyspace(restoring: keyspace.snapshotRecords)
   }
 
   @Test func usedBytesDependOnlyOnTheContents() throws {
@@ -70,8 +62,8 @@ import Testing
       try run([command("RAFT SESSION"), request], on: &replica)
       if i == 25 { replica = try restoredCopy(of: replica) }
     }
-    #expect(records(of: keyspace) == records(of: replica))
-    #expect(records(of: keyspace).reduce(0) { $0 + $1.count } < 18 << 20)
+    #expect(keyspace.snapshotRecords == replica.snapshotRecords)
+    #expect(keyspace.snapshotRecords.reduce(0) { $0 + $1.count } < 18 << 20)
     try run([command("DEL k")], on: &keyspace)
     let replies = try run(requests, on: &keyspace)
     #expect(Shell.text(replies[0]).hasPrefix("-REPLYDROPPED request 1 was executed"))
@@ -88,8 +80,7 @@ import Testing
     record.u8(1)
     record.u32(UInt32(reply.count))
     record.bytes(reply.rawSpan)
-    var shell = Shell()
-    try shell.keyspace.restoreRecord(record.span)
+    var shell = Shell(keyspace: try Keyspace(restoring: [record.finish()]))
     #expect(shell.run("RAFT SESSION 1 5 INCR n").hasPrefix("-REPLYDROPPED"))
     #expect(shell.run("RAFT SESSION 1 6 INCR n") == ":1")
   }
@@ -104,7 +95,7 @@ import Testing
     #expect(replies.count { $0.estimatedSize > 30_000 } == 4)
     #expect(replies.last == .integer(30_100))
     try run(requests, on: &replica)
-    #expect(records(of: keyspace) == records(of: replica))
+    #expect(keyspace.snapshotRecords == replica.snapshotRecords)
   }
 
   @Test func detachedRepliesRetainOnlyTheValuesThatTheyRead() throws {
@@ -119,12 +110,13 @@ import Testing
     for case .deferred(_, let subset) in detached { #expect(subset.usedBytes < 51_000) }
   }
 
-  @Test func pendingStreamReadIsChargedForTheEntireStream() throws {
+  @Test func streamRecordsTakeNoMemoryInTheKeyspaceOrInReplies() throws {
     var keyspace = Keyspace()
     let appends = Array(repeating: command("XADD s * f", valueBytes: 10_000), count: 10)
     let reads = ["XRANGE s - + COUNT 1", "XREAD COUNT 1 STREAMS s 0"].map { command($0) }
     let pending = try keyspace.apply(Transaction(time: 1, requests: appends + reads))
-    #expect((100_000..<110_000).contains(PendingReply.retainedBytes(of: pending.map(\.detached))))
+    #expect(PendingReply.retainedBytes(of: pending.map(\.detached)) < 1000)
+    #expect(keyspace.usedBytes < 1000)
   }
 
   @Test func flushOfLargeKeyspaceLeavesCopiesIntact() throws {
@@ -141,13 +133,11 @@ import Testing
     for line in Array(repeating: "APPEND k", count: 3) + Array(repeating: "XADD s * f", count: 3) {
       try run([command(line, valueBytes: 3 << 20), command("APPEND k y")], on: &keyspace)
     }
-    var summary = KeyspaceSummary()
-    for record in records(of: keyspace) {
-      #expect(record.count < 5 << 20)
-      try summary.add(record)
-    }
+    var records = keyspace.snapshotRecords[...]
+    #expect(records.allSatisfy { $0.count < 5 << 20 })
+    let summary = try KeyspaceSummary { records.popFirst() }
     #expect(summary.keyCount == 2)
-    let reads = [command("GET k"), command("XRANGE s - +")]
+    let reads = [command("GET k"), command("XLEN s")]
     let isEqual = try restoredCopy(of: keyspace).replies(to: reads) == keyspace.replies(to: reads)
     #expect(isEqual)
   }

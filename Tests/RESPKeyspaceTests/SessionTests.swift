@@ -61,11 +61,8 @@ import Testing
       _ = shell.run("RAFT SESSION")
       _ = shell.run("RAFT SESSION \(i) 1 APPEND text \(String(repeating: "x", count: i % 50))")
     }
-    var records: [Bytes] = []
-    shell.keyspace.encode { records.append($0) }
-    #expect(records.count > 2)
-    var restored = Shell()
-    for record in records { try restored.keyspace.restoreRecord(record.span) }
+    #expect(shell.keyspace.snapshotRecords.count > 2)
+    var restored = try shell.restored()
     for i in [1, 1500, 3000] {
       let line = "RAFT SESSION \(i) 1 APPEND text x"
       #expect(restored.run(line) == shell.run(line) && restored.run(line) != "")
@@ -76,16 +73,6 @@ import Testing
 
   /// An entry with a session command uses format version 2, so that a release without session
   /// support cannot misinterpret it. Other entries still use version 1.
-  @Test func sessionEntriesUseFormatVersion2() throws {
-    for (line, version) in [("RAFT SESSION", 2), ("INCR n", 1)] as [(String, UInt8)] {
-      let transaction = Transaction(time: 1, requests: [.command(Shell.arguments(line))])
-      #expect(transaction.encoded.array[4] == version)
-    }
-    let append = Transaction(
-      time: 1, requests: [.command(Shell.arguments("RAFT SESSION 1 1 XADD s * n m"))])
-    #expect(try append.committed().appendedStreams == [Array("s".utf8)])
-  }
-
   @Test func leastRecentlyUsedSessionsAreEvicted() {
     var table = SessionTable<Reply>()
     let first = table.open()

@@ -143,42 +143,7 @@ import Testing
     _ = shell.run("XADD t 1 f v")
     _ = shell.run("XADD s 6 f v")
     #expect(
-      Shell.text(shell.keyspace.execute(.streamRead(resolved)))
+      Shell.text(shell.loadRecords(of: shell.keyspace.execute(.streamRead(resolved))))
         == "*2 *2 $1 s *1 *2 $3 6-0 *2 $1 f $1 v *2 $1 t *1 *2 $3 1-0 *2 $1 f $1 v")
-  }
-
-  @Test func entryStreamMatchesArrayModel() {
-    var random = SplitMix64(seed: 7)
-    var stream = EntryStream()
-    var model: [EntryStream.Entry] = []
-    var last: UInt64 = 0
-    for _ in 0..<5000 {
-      switch random.next() % 10 {
-      case 0:
-        let count = Int(random.next() % 60)
-        stream.removeFirst(count)
-        model.removeFirst(min(count, model.count))
-      case 1...3:
-        let bounds = [random.next() % (last + 2), random.next() % (last + 2)].sorted()
-        let range = StreamID(bounds[0], 0)...StreamID(bounds[1], 0)
-        let limit = Int(random.next() % 300)
-        let expected = model.filter { range.contains($0.id) }
-        #expect(
-          stream.entries(in: range, limit: limit, isReversed: false)
-            == Array(expected.prefix(limit)))
-        #expect(
-          stream.entries(in: range, limit: limit, isReversed: true)
-            == Array(expected.reversed().prefix(limit)))
-        #expect(
-          stream.count(before: range.lowerBound) == model.count { $0.id < range.lowerBound })
-      default:
-        last += 1 + random.next() % 3
-        let entry = EntryStream.Entry(id: StreamID(last, 0), fields: [[1], [2]])
-        stream.append(entry)
-        model.append(entry)
-      }
-      #expect(stream.count == model.count)
-    }
-    #expect(stream.entries(in: .min ... .max, limit: .max, isReversed: false) == model)
   }
 }

@@ -1,4 +1,5 @@
 import LogBuffers
+import LogFormat
 import RESPCodec
 import RESPKeyspace
 import Testing
@@ -20,7 +21,19 @@ extension Keyspace {
   mutating func apply(
     _ transaction: Transaction, isAwaited: Bool = true
   ) throws -> [PendingReply] {
-    apply(try transaction.committed(), isAwaited: isAwaited)
+    apply(try transaction.committed(), at: appliedIndex + 1, isAwaited: isAwaited)
+  }
+
+  var snapshotRecords: [Bytes] {
+    var records: [Bytes] = []
+    encode { records.append($0) }
+    return records
+  }
+
+  init(restoring records: [Bytes]) throws(FormatError) {
+    var decoder = KeyspaceDecoder()
+    for record in records { try decoder.add(record.span) }
+    self = try decoder.finish()
   }
 }
 
@@ -28,6 +41,8 @@ extension Keyspace {
 struct Shell {
   var keyspace = Keyspace()
   var time: UInt64 = 1000
+  /// The payloads of the applied entries, which hold the stream records.
+  var log: [LogIndex: Bytes] = [:]
 
   /// Runs `line` and returns its RESP2 reply, with each CRLF replaced by a space and trailing
   /// spaces removed.
@@ -39,8 +54,47 @@ struct Shell {
       // The server rejects an invalid command before it reaches the log.
       return Self.text(error.reply)
     }
-    let replies = try? keyspace.apply(Transaction(time: time, requests: [.command(arguments)]))
-    return replies.map { Self.text($0[0].reply) } ?? "failed to apply"
+    let transaction = Transaction(time: time, requests: [.command(arguments)])
+    log[keyspace.appliedIndex + 1] = transaction.encoded
+    let replies = try? keyspace.apply(transaction)
+    return replies.map { Self.text(loadRecords(of: $0[0].reply)) } ?? "failed to apply"
+  }
+
+  /// Returns a shell with the same log and a keyspace that has passed through a snapshot.
+  func restored() throws -> Shell {
+    Shell(keyspace: try Keyspace(restoring: keyspace.snapshotRecords), time: time, log: log)
+  }
+
+  func body(at location: RecordLocation, imported: [Bytes]) -> Bytes {
+    let (offset, size) = (Int(location.offset), Int(location.size))
+    return location.index == 0 ? imported[offset] : log[location.index]![offset..<offset + size]
+  }
+
+  /// Replaces the record lists in a reply with the records in `log`.
+  func loadRecords(of reply: Reply) -> Reply {
+    func load(_ pair: Reply.Pair) -> Reply.Pair {
+      Reply.Pair(pair.key, loadRecords(of: pair.value))
+    }
+    switch reply {
+    case .array(let items): return .array(items.map(loadRecords))
+    case .map(let pairs): return .map(pairs.map(load))
+    case .pairs(let pairs): return .pairs(pairs.map(load))
+    case .deferred(let part):
+      let list = part.elements as! RecordList
+      let records = IteratorSequence(list).map { id, location -> Reply in
+        let fields = location.map { Self.fields(body(at: $0, imported: list.importedBodies)) }
+        return .array([.bulk(id.description), fields ?? .nullArray])
+      }
+      return list.isSingleRecord ? records[0] : .array(records)
+    default: return reply
+    }
+  }
+
+  private static func fields(_ body: Bytes) -> Reply {
+    var reader = ByteReader(body.span)
+    var fields: [Reply] = []
+    while reader.remaining > 0 { fields.append(.bulk(try! reader.span(Int(reader.u32())).array)) }
+    return .array(fields)
   }
 
   static func arguments(_ line: String) -> [[UInt8]] {

@@ -29,14 +29,16 @@ import Testing
       .command(Shell.arguments("SET k v")),
       .exec([Shell.arguments("INCR n"), Shell.arguments("INCR n")]),
     ]
-    #expect(Transaction(time: 258, requests: requests).encoded.array == Self.version1Entry)
-    let session = Transaction(time: 258, requests: [.command(Shell.arguments("RAFT SESSION"))])
-    #expect(session.encoded.array == Self.version2Entry)
+    var version3Entry = Self.version1Entry
+    version3Entry[4] = 3
+    #expect(Transaction(time: 258, requests: requests).encoded.array == version3Entry)
     var keyspace = Keyspace()
-    let replies = keyspace.apply(try #require(try decode(Self.version1Entry))).map(\.reply)
+    let replies = keyspace.apply(try #require(try decode(Self.version1Entry)), at: 1).map(\.reply)
     #expect(replies == [.ok, .array([.integer(1), .integer(2)])])
     #expect(
-      keyspace.apply(try #require(try decode(Self.version2Entry))).map(\.reply) == [.integer(1)])
+      keyspace.apply(try #require(try decode(Self.version2Entry)), at: 2).map(\.reply) == [
+        .integer(1)
+      ])
   }
 
   /// Decoding a truncated, extended or modified entry may throw, but must not trap. The decoder has
@@ -54,7 +56,7 @@ import Testing
           // The modified bytes may still encode a valid transaction.
           guard let transaction = try? decode(corrupt) else { continue }
           var keyspace = Keyspace()
-          _ = keyspace.apply(transaction)
+          _ = keyspace.apply(transaction, at: 1)
         }
       }
     }

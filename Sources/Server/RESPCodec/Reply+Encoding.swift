@@ -7,48 +7,61 @@ package enum ProtocolVersion: Int, Sendable {
 }
 
 extension Reply {
-  /// Appends the reply to `writer` in the wire format of `version`.
+  /// Appends the reply to `writer` in the wire format of `version`. It must have no deferred parts.
   package func encode(to writer: inout ByteWriter, _ version: ProtocolVersion) {
+    encode(to: &writer, version) { _, _ in preconditionFailure("the reply has a deferred part") }
+  }
+
+  /// Like `encode(to:_:)`, but calls `encodeDeferred` in place of each deferred part.
+  package func encode(
+    to writer: inout ByteWriter, _ version: ProtocolVersion,
+    _ encodeDeferred: (inout ByteWriter, any DeferredElements) -> Void
+  ) {
     let isRESP3 = version == .resp3
+    func writeAggregate(_ prefix: ByteWriter.TypePrefix, _ items: [Reply]) {
+      writer.writeLine(prefix, items.count)
+      for item in items { item.encode(to: &writer, version, encodeDeferred) }
+    }
+    func write(_ pairs: [Pair], asArrays: Bool) {
+      for pair in pairs {
+        if asArrays { writer.writeLine("*", 2) }
+        pair.key.encode(to: &writer, version, encodeDeferred)
+        pair.value.encode(to: &writer, version, encodeDeferred)
+      }
+    }
     switch self {
     case .simple(let text): writer.writeLine("+", text)
     case .error(let text): writer.writeLine("-", text)
-    case .integer(let value): writer.writeLine(":", value)
-    case .bulk(let bytes): writer.writeBulk("$", bytes)
+    case .integer(let value): writer.writeLine(":", Int(value))
+    case .bulk(let bytes): writer.writeBulk(bytes.rawSpan)
     case .null: writer.writeUTF8(isRESP3 ? "_\r\n" : "$-1\r\n")
     case .nullArray: writer.writeUTF8(isRESP3 ? "_\r\n" : "*-1\r\n")
-    case .array(let items): writer.writeAggregate("*", items, version)
-    case .set(let items): writer.writeAggregate(isRESP3 ? "~" : "*", items, version)
-    case .pushes(let messages):
-      for items in messages { writer.writeAggregate(isRESP3 ? ">" : "*", items, version) }
+    case .array(let items): writeAggregate("*", items)
+    case .set(let items): writeAggregate(isRESP3 ? "~" : "*", items)
+    case .pushes(let messages): for items in messages { writeAggregate(isRESP3 ? ">" : "*", items) }
     case .map(let pairs):
-      writer.writeLine(isRESP3 ? "%" : "*", Int64(isRESP3 ? pairs.count : pairs.count * 2))
-      writer.encode(pairs, version)
+      writer.writeLine(isRESP3 ? "%" : "*", isRESP3 ? pairs.count : pairs.count * 2)
+      write(pairs, asArrays: false)
     case .pairs(let pairs):
-      writer.writeLine(isRESP3 ? "%" : "*", Int64(pairs.count))
-      if isRESP3 {
-        writer.encode(pairs, version)
-      } else {
-        for pair in pairs { writer.writeAggregate("*", [pair.key, pair.value], version) }
-      }
+      writer.writeLine(isRESP3 ? "%" : "*", pairs.count)
+      write(pairs, asArrays: !isRESP3)
     case .text(let text):
-      writer.writeBulk(isRESP3 ? "=" : "$", Array((isRESP3 ? "txt:" + text : text).utf8))
+      let bytes = Array((isRESP3 ? "txt:" + text : text).utf8)
+      writer.writeBulk(bytes.rawSpan, prefix: isRESP3 ? "=" : "$")
+    case .deferred(let part): encodeDeferred(&writer, part.elements)
     }
   }
 }
 
 extension ByteWriter {
   /// The first byte of an encoded reply, which identifies its type.
-  fileprivate typealias TypePrefix = Unicode.Scalar
+  package typealias TypePrefix = Unicode.Scalar
 
   fileprivate mutating func writeUTF8(_ text: String) {
     for byte in text.utf8 { u8(byte) }
   }
 
-  private mutating func writeCRLF() {
-    u8(0x0D)
-    u8(0x0A)
-  }
+  package mutating func writeCRLF() { u16(0x0A0D) }
 
   /// Writes one line. CR and LF in `text` become spaces, because they would end the line early.
   fileprivate mutating func writeLine(_ prefix: TypePrefix, _ text: String) {
@@ -57,27 +70,22 @@ extension ByteWriter {
     writeCRLF()
   }
 
-  fileprivate mutating func writeLine(_ prefix: TypePrefix, _ value: Int64) {
-    writeLine(prefix, String(value))
-  }
-
-  fileprivate mutating func writeBulk(_ prefix: TypePrefix, _ content: [UInt8]) {
-    writeLine(prefix, Int64(content.count))
-    bytes(content.rawSpan)
+  /// Writes an integer, or the header of an aggregate or a bulk string.
+  package mutating func writeLine(_ prefix: TypePrefix, _ value: Int) {
+    u8(UInt8(ascii: prefix))
+    if value < 0 { u8(UInt8(ascii: "-")) }
+    writeDecimal(UInt64(value.magnitude))
     writeCRLF()
   }
 
-  fileprivate mutating func writeAggregate(
-    _ prefix: TypePrefix, _ items: [Reply], _ version: ProtocolVersion
-  ) {
-    writeLine(prefix, Int64(items.count))
-    for item in items { item.encode(to: &self, version) }
+  package mutating func writeDecimal(_ value: UInt64) {
+    if value >= 10 { writeDecimal(value / 10) }
+    u8(UInt8(ascii: "0") + UInt8(value % 10))
   }
 
-  fileprivate mutating func encode(_ pairs: [Reply.Pair], _ version: ProtocolVersion) {
-    for pair in pairs {
-      pair.key.encode(to: &self, version)
-      pair.value.encode(to: &self, version)
-    }
+  package mutating func writeBulk(_ content: RawSpan, prefix: TypePrefix = "$") {
+    writeLine(prefix, content.byteCount)
+    bytes(content)
+    writeCRLF()
   }
 }

@@ -20,6 +20,8 @@ package enum Reply: Hashable, Sendable {
   case text(String)
   /// Consecutive pub/sub messages, each encoded as a push in RESP3 and an array in RESP2.
   case pushes([[Reply]])
+  /// Stream records that are read from the log as they are sent.
+  case deferred(DeferredReply)
 
   package struct Pair: Hashable, Sendable {
     package var key: Reply
@@ -33,13 +35,14 @@ package enum Reply: Hashable, Sendable {
 
   package static let ok = Reply.simple("OK")
 
-  /// The approximate encoded size in bytes.
+  /// The approximate encoded size in bytes. A deferred part counts with its size in memory.
   package var estimatedSize: Int {
     switch self {
     case .simple(let text), .error(let text), .text(let text): text.utf8.count + 16
     case .bulk(let bytes): bytes.count + 16
     case .integer, .null, .nullArray: 16
     case .array(let items), .set(let items): items.reduce(16) { $0 + $1.estimatedSize }
+    case .deferred(let part): part.elements.estimatedSize
     case .pushes(let messages): messages.reduce(0) { $0 + Reply.array($1).estimatedSize }
     case .map(let pairs), .pairs(let pairs):
       pairs.reduce(16) { $0 + $1.key.estimatedSize + $1.value.estimatedSize }

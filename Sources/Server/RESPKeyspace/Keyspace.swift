@@ -1,101 +1,294 @@
 internal import HashTreeCollections
+package import LogFormat
 import RESPCodec
 internal import RaftSessions
 
 /// The replicated key-value state that Redis commands operate on.
 ///
-/// Every node builds the same keyspace by applying the same log entries. The keyspace has value
-/// semantics and stores its keys in a persistent hash tree, so a copy takes constant time.
-/// Snapshots are written from a copy and do not block writes.
+/// Every node builds the same keyspace by applying the same log entries. Strings are stored here. A
+/// stream stores only the locations of its records in the log.
+///
+/// The keyspace has value semantics and a copy takes constant time. Snapshots are written from a
+/// copy and do not block writes.
 package struct Keyspace: Sendable {
-  private var values: TreeDictionary<[UInt8], StoredValue> = [:]
+  /// A value and the metadata of its key.
+  struct Item: Sendable {
+    var value: StoredValue
+    /// Numbers the keys in the order of their creation, from 1. It is the cursor of `SCAN`, and it
+    /// distinguishes a stream from earlier streams with the same key.
+    var serial: UInt64
+    /// The keyspace's `version` at the last write to the key.
+    var version: LogIndex
+    /// The time at which the key expires, or 0 if it does not.
+    var deadline: Int64
+
+    func isExpired(at time: Int64) -> Bool { deadline != 0 && deadline <= time }
+
+    fileprivate func memoryBytes(key: [UInt8]) -> Int {
+      Keyspace.keyOverheadBytes + key.count + value.memoryBytes + (deadline == 0 ? 0 : 48)
+    }
+
+    fileprivate static var missing: Item {
+      Item(value: .string([]), serial: 0, version: 0, deadline: 0)
+    }
+  }
+
+  /// All keys, including those that have expired but have not been removed yet.
+  private var items: TreeDictionary<[UInt8], Item> = [:]
+  private(set) var keysBySerial = SortedMap<UInt64, [UInt8]>()
+  private(set) var streamKeys = SortedMap<UInt64, [UInt8]>()
+  /// The keys that expire.
+  private(set) var keyDeadlines = DeadlineQueue()
+  /// The streams whose oldest record will reach the age limit.
+  private(set) var trimDeadlines = DeadlineQueue()
+  var lastSerial: UInt64 = 0
+  var deletions = DeletionHistory()
   /// The client sessions, which deduplicate retried requests.
   var sessions = SessionTable<Reply>()
+  /// The retention of the streams that have no policy of their own.
+  var defaultRetention = StreamRetention()
+  /// The parts of the log that hold live records.
+  package internal(set) var logUsage: LogUsage
+
+  /// The index of the last applied entry.
+  package internal(set) var appliedIndex: LogIndex = 0
+  /// The index of the last applied transaction whose format supports `WATCH`.
+  package internal(set) var version: LogIndex = 0
+  /// The leader's time as of the last applied transaction, in milliseconds since the Unix epoch. It
+  /// alone decides which keys have expired.
+  var clock: Int64 = 0
 
   /// An estimate of the memory that the keys and values occupy. It is the same on all replicas,
   /// but no write depends on it.
   package private(set) var usedBytes = 0
+
+  // The following properties are not replicated.
+
   /// The budget for building one reply, in bytes. Clients must split larger reads. The value may
   /// differ between nodes, because it affects only replies.
-  package let replyBytesMax: Int
-  /// Shared by all copies of the keyspace, and not replicated.
-  package let lookups = LookupCounts()
+  package internal(set) var replyBytesMax: Int
+  /// This node's time, from which reads compute TTLs and idle times if it is after `clock`. Set it
+  /// only on a copy, because it must not influence a write.
+  package var localTime: UInt64 = 0
+  /// Shared by all copies of the keyspace.
+  package let lookups: LookupCounts
+  /// The number of keys that this node has removed because they expired.
+  package internal(set) var expiredKeyCount = 0
+  /// The streams that have changed since the owner last cleared this property. It is `nil` if the
+  /// owner is not interested.
+  package var changedStreams: StreamChanges?
+  /// The number of records that the current request may still deliver to consumers.
+  var deliveryBudget = 0
+  /// Whether a consumer group has changed since this property was last cleared.
+  var hasGroupChanged = false
 
-  /// The memory of a key beyond its bytes: two array allocations and a share of the hash tree.
-  private static let keyOverheadBytes = 208
+  /// The memory of a key beyond its bytes: two array allocations and a share of the indexes.
+  private static let keyOverheadBytes = 256
+  /// The granularity with which the log is retained. See `LogUsage`.
+  package static let defaultExtentBytes = 1 << 20
   /// The maximum size of a string value, in bytes.
   package static let stringBytesMax = 512 << 20
 
-  package init(replyBytesMax: Int = PendingReply.bytesMax) { self.replyBytesMax = replyBytesMax }
+  package init(replyBytesMax: Int = PendingReply.bytesMax, extentBytes: Int = defaultExtentBytes) {
+    self.init(replyBytesMax, LogUsage(extentBytes: extentBytes), LookupCounts())
+  }
 
-  package var count: Int { values.count }
+  private init(_ replyBytesMax: Int, _ logUsage: LogUsage, _ lookups: LookupCounts) {
+    (self.replyBytesMax, self.logUsage, self.lookups) = (replyBytesMax, logUsage, lookups)
+  }
+
+  /// The number of keys. As in Redis, it can include keys that have just expired.
+  package var count: Int { items.count }
+
+  /// Returns an empty keyspace with the same local settings.
+  package func makeEmpty() -> Keyspace {
+    Keyspace(replyBytesMax, LogUsage(extentBytes: logUsage.extentBytes), lookups)
+  }
+
+  // MARK: Reading
+
+  func item(_ key: [UInt8]) -> Item? {
+    guard let item = items[key], !item.isExpired(at: clock) else { return nil }
+    return item
+  }
+
+  /// Like `item`, but includes a key that has expired and has not been removed yet.
+  func storedItem(_ key: [UInt8]) -> Item? { items[key] }
+
+  subscript(key: [UInt8]) -> StoredValue? { item(key)?.value }
+
+  /// Returns the string stored under `key`, or `nil` if the key does not exist.
+  func string(_ key: [UInt8]) throws(CommandError) -> [UInt8]? {
+    switch self[key] {
+    case nil: return nil
+    case .string(let value)?: return value
+    case .stream?: throw .wrongType
+    }
+  }
+
+  /// Returns the stream stored under `key`, or `nil` if the key does not exist.
+  ///
+  /// Do not hold the result across `modifyStream`, which would then copy the stream.
+  func stream(_ key: [UInt8]) throws(CommandError) -> RecordStream? {
+    switch self[key] {
+    case nil: return nil
+    case .stream(let stream)?: return stream
+    case .string?: throw .wrongType
+    }
+  }
+
+  func hasStream(_ key: [UInt8]) throws(CommandError) -> Bool { try stream(key) != nil }
+
+  /// Returns a keyspace with only the strings among `keys`, for reading. A stream is replaced by an
+  /// empty one, so that the result does not keep its index in memory.
+  func stringSubset(_ keys: [[UInt8]]) -> Keyspace {
+    var subset = makeEmpty()
+    for key in keys {
+      guard var item = item(key) else { continue }
+      if case .stream = item.value { item.value = .stream(RecordStream(key: key, serial: 0)) }
+      subset.items[key] = item
+    }
+    return subset
+  }
+
+  // MARK: Writing
+
+  /// Stores a string, replacing any value and deadline.
+  mutating func set(_ key: [UInt8], to text: consuming [UInt8], deadline: Int64 = 0) {
+    var new = Item(value: .string(text), serial: 0, version: version, deadline: deadline)
+    func replace(_ item: inout Item, nextSerial: UInt64) -> Item {
+      new.serial = item.serial == 0 ? nextSerial : item.serial
+      return exchange(&item, with: new)
+    }
+    let old = replace(&items[key, default: .missing], nextSerial: lastSerial + 1)
+    if old.serial == 0 {
+      lastSerial += 1
+      keysBySerial.updateValue(key, forKey: lastSerial)
+    } else {
+      release(old, key: key)
+    }
+    account(for: new, key: key)
+  }
+
+  /// Adds a key that does not exist, with the serial number that `item` has.
+  mutating func insert(_ item: Item, key: [UInt8]) {
+    items[key] = item
+    keysBySerial.updateValue(key, forKey: item.serial)
+    lastSerial = max(lastSerial, item.serial)
+    account(for: item, key: key)
+    guard case .stream(let stream) = item.value else { return }
+    streamKeys.updateValue(key, forKey: item.serial)
+    trimDeadlines.move(key, serial: item.serial, from: 0, to: stream.trimDeadline)
+  }
+
+  /// Removes a key. Returns `false` if it did not exist or had expired.
+  @discardableResult
+  mutating func remove(_ key: [UInt8]) -> Bool {
+    guard let old = items.removeValue(forKey: key) else { return false }
+    keysBySerial.removeValue(forKey: old.serial)
+    deletions.record(key, at: version)
+    release(old, key: key)
+    return !old.isExpired(at: clock)
+  }
 
   /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.
   mutating func removeAll() {
     if count >= BackgroundRelease.countMin {
-      BackgroundRelease.release(exchange(&values, with: [:]))
+      BackgroundRelease.release(
+        (exchange(&items, with: [:]), exchange(&keysBySerial, with: SortedMap())))
     }
-    (values, usedBytes) = ([:], 0)
+    (items, keysBySerial, streamKeys, usedBytes) = ([:], SortedMap(), SortedMap(), 0)
+    (keyDeadlines, trimDeadlines) = (DeadlineQueue(), DeadlineQueue())
+    logUsage = LogUsage(extentBytes: logUsage.extentBytes)
+    deletions.recordAll(at: version)
+    changedStreams?.includesAll = true
   }
 
-  subscript(key: [UInt8]) -> StoredValue? {
-    get { values[key] }
-    set {
-      let old: StoredValue?
-      if let newValue {
-        usedBytes += Self.keyOverheadBytes + key.count + newValue.memoryBytes
-        old = values.updateValue(newValue, forKey: key)
-      } else {
-        old = values.removeValue(forKey: key)
-      }
-      if let old { usedBytes -= Self.keyOverheadBytes + key.count + old.memoryBytes }
-    }
+  private mutating func account(for item: Item, key: [UInt8]) {
+    usedBytes += item.memoryBytes(key: key)
+    guard item.deadline != 0 else { return }
+    // Share the bytes of the stored key, instead of keeping the copy in the command.
+    keyDeadlines.move(keysBySerial[item.serial]!, serial: item.serial, from: 0, to: item.deadline)
   }
 
-  /// Modifies the value of `key` in place. A missing key starts with the value `initial`.
-  mutating func modify<T>(
-    _ key: [UInt8], default initial: StoredValue, _ body: (inout StoredValue) -> T
-  ) -> T {
-    func measure(_ value: inout StoredValue) -> (result: T, growth: Int) {
-      let oldBytes = value.memoryBytes
-      let result = body(&value)
-      return (result, value.memoryBytes - oldBytes)
+  private mutating func release(_ item: Item, key: [UInt8]) {
+    usedBytes -= item.memoryBytes(key: key)
+    keyDeadlines.move(key, serial: item.serial, from: item.deadline, to: 0)
+    guard case .stream(let stream) = item.value else { return }
+    streamKeys.removeValue(forKey: item.serial)
+    trimDeadlines.move(key, serial: item.serial, from: stream.trimDeadline, to: 0)
+    stream.releaseRecords(from: &logUsage)
+    changedStreams?.insert(key)
+  }
+
+  /// Modifies the string or the deadline of a key that exists.
+  mutating func modifyItem(_ key: [UInt8], _ body: (inout Item) -> Void) {
+    func run(_ item: inout Item, version: LogIndex) -> (UInt64, Int64, Int64, growth: Int) {
+      let (deadline, bytes) = (item.deadline, item.memoryBytes(key: key))
+      body(&item)
+      item.version = version
+      return (item.serial, deadline, item.deadline, item.memoryBytes(key: key) - bytes)
     }
-    let oldCount = count
-    let (result, growth) = measure(&values[key, default: initial])
-    if count > oldCount { usedBytes += Self.keyOverheadBytes + key.count + initial.memoryBytes }
+    let (serial, old, new, growth) = run(&items[key, default: .missing], version: version)
+    precondition(serial != 0, "the key does not exist")
     usedBytes += growth
-    return result
+    if old != new { keyDeadlines.move(keysBySerial[serial]!, serial: serial, from: old, to: new) }
   }
 
-  /// Removes all keys and sessions, and frees them before it returns.
-  package mutating func reset() {
-    (values, usedBytes) = ([:], 0)
-    sessions = SessionTable()
+  /// Creates an empty stream. The key must not exist, except as an expired key.
+  mutating func createStream(_ key: [UInt8]) {
+    remove(key)
+    let stream = RecordStream(key: key, serial: lastSerial + 1)
+    insert(
+      Item(value: .stream(stream), serial: stream.serial, version: version, deadline: 0), key: key)
   }
 
-  /// Returns a keyspace with only the given keys, which shares their values with this one.
-  func subset(_ keys: [[UInt8]]) -> Keyspace {
-    var subset = self
-    subset.reset()
-    for key in keys { subset[key] = self[key] }
-    return subset
-  }
-
-  /// All keys and their values, in unspecified order.
+  /// Modifies a stream that exists, in place, and then enforces its retention policy.
   ///
-  /// A small keyspace is sorted so that simulations are reproducible. The order of the hash tree
-  /// differs between processes, and affects the compressed size of a snapshot.
-  var keysAndValues: AnySequence<(key: [UInt8], value: StoredValue)> {
-    guard count <= 4096 else { return AnySequence(values) }
-    return AnySequence(values.sorted { $0.key.lexicographicallyPrecedes($1.key) })
+  /// As in Redis, the key counts as written for `WATCH` only if records were added or removed.
+  mutating func modifyStream<T>(
+    _ key: [UInt8], _ body: (inout RecordStream, inout LogUsage) throws(CommandError) -> T
+  ) throws(CommandError) -> T {
+    guard var stream = items[key, default: .missing].value.takeStream() else {
+      preconditionFailure("the key does not hold a stream")
+    }
+    let (bytes, deadline) = (stream.memoryBytes, stream.trimDeadline)
+    let (length, newest) = (stream.records.count, stream.records.last?.id)
+    let result: Result<T, CommandError>
+    do { result = .success(try body(&stream, &logUsage)) } catch { result = .failure(error) }
+    stream.enforceRetention(default: defaultRetention, at: clock, &logUsage)
+    usedBytes += stream.memoryBytes - bytes
+    trimDeadlines.move(stream.key, serial: stream.serial, from: deadline, to: stream.trimDeadline)
+    changedStreams?.insert(key)
+    let isWritten = stream.records.count != length || stream.records.last?.id != newest
+    func store(_ item: inout Item, version: LogIndex) {
+      item.value = .stream(stream)
+      if isWritten { item.version = version }
+    }
+    store(&items[key, default: .missing], version: version)
+    return try result.get()
+  }
+}
+
+/// The streams that blocked readers must check again.
+package struct StreamChanges: Sendable {
+  /// The keys in the order of their first change.
+  package private(set) var keys: [[UInt8]] = []
+  /// Whether any stream may have changed.
+  package var includesAll = false
+  private var seen: Set<[UInt8]> = []
+
+  package init() {}
+
+  fileprivate mutating func insert(_ key: [UInt8]) {
+    if keys.last != key, seen.insert(key).inserted { keys.append(key) }
   }
 }
 
 /// The value stored under a key.
-enum StoredValue: Hashable, Sendable {
+enum StoredValue: Sendable {
   case string([UInt8])
-  case stream(EntryStream)
+  indirect case stream(RecordStream)
 
   /// The name that the `TYPE` command reports.
   var typeName: String {
@@ -124,34 +317,9 @@ enum StoredValue: Hashable, Sendable {
     self = .string(text)
   }
 
-  /// Appends a chunk from a snapshot to the stream, in place.
-  ///
-  /// - Returns: `false` if the value is not a stream or the chunk's IDs are out of order.
-  mutating func appendChunk(_ chunk: EntryStream.SnapshotChunk) -> Bool {
-    guard case .stream(var stream) = self else { return false }
-    self = .string([])
-    let isOrdered = stream.appendChunk(chunk)
-    self = .stream(stream)
-    return isOrdered
-  }
-}
-
-extension Keyspace {
-  /// Returns the string stored under `key`, or `nil` if the key does not exist.
-  func string(_ key: [UInt8]) throws(CommandError) -> [UInt8]? {
-    switch self[key] {
-    case nil: return nil
-    case .string(let value)?: return value
-    case .stream?: throw .wrongType
-    }
-  }
-
-  /// Returns the stream stored under `key`, or `nil` if the key does not exist.
-  func stream(_ key: [UInt8]) throws(CommandError) -> EntryStream? {
-    switch self[key] {
-    case nil: return nil
-    case .stream(let stream)?: return stream
-    case .string?: throw .wrongType
-    }
+  /// Moves the stream out, so that it can be modified without a copy.
+  fileprivate mutating func takeStream() -> RecordStream? {
+    guard case .stream(let stream) = exchange(&self, with: .string([])) else { return nil }
+    return stream
   }
 }

@@ -12,6 +12,8 @@ package struct Arguments: ~Escapable {
   private let parsed: [[UInt8]]
   /// The arguments in a log entry, each encoded as a u32 length followed by the bytes.
   private let encoded: RawSpan
+  /// The offset of `encoded` in the entry's payload.
+  private let payloadOffset: Int
   package let count: Int
   private var cursor: Cursor
 
@@ -30,12 +32,14 @@ package struct Arguments: ~Escapable {
   @_lifetime(immortal)
   package init(_ arguments: [[UInt8]], from position: Int = 1) {
     (self.parsed, count, cursor) = (arguments, arguments.count, Cursor(position: position))
+    payloadOffset = 0
     encoded = RawSpan()
   }
 
   /// Creates a cursor over `encoded`, which must contain exactly `count` arguments.
   @_lifetime(copy encoded)
-  fileprivate init(encoded: RawSpan, count: Int) {
+  fileprivate init(encoded: RawSpan, count: Int, payloadOffset: Int) {
+    self.payloadOffset = payloadOffset
     (parsed, self.encoded, self.count, cursor) = ([], encoded, count, Cursor(position: 0))
   }
 
@@ -49,6 +53,12 @@ package struct Arguments: ~Escapable {
     if !parsed.isEmpty { return Array(parsed[position...]) }
     var rest = self
     return (position..<count).map { _ in rest.next() }
+  }
+
+  /// The range of the entry's payload that holds the unread arguments. It is empty for a client
+  /// request.
+  var restInPayload: Range<Int> {
+    payloadOffset + cursor.offset..<payloadOffset + encoded.byteCount
   }
 
   /// Consumes and returns the next argument, which must exist.
@@ -107,6 +117,30 @@ package struct Arguments: ~Escapable {
 }
 
 extension Arguments {
+  /// Consumes the next argument, which must exist, as an integer. Throws `message` otherwise.
+  @_lifetime(self: copy self)
+  mutating func nextInteger(or message: String) throws(CommandError) -> Int64 {
+    guard let value = Int64(decimal: next()) else { throw CommandError("ERR \(message)") }
+    return value
+  }
+
+  /// Consumes the next argument if it is a stream ID.
+  @_lifetime(self: copy self)
+  mutating func consumeStreamID() -> StreamID? {
+    let saved = cursor
+    if !isAtEnd, let id = try? StreamID(next(), defaultSequence: 0) { return id }
+    cursor = saved
+    return nil
+  }
+
+  /// Consumes the remaining arguments as stream IDs.
+  @_lifetime(self: copy self)
+  mutating func remainingStreamIDs() throws(CommandError) -> [StreamID] {
+    var ids: [StreamID] = []
+    while !isAtEnd { ids.append(try StreamID(next(), defaultSequence: 0)) }
+    return ids
+  }
+
   /// Consumes the next two arguments if they are `RAFT SESSION`.
   @_lifetime(self: copy self)
   mutating func consumeSessionPrefix() -> Bool {
@@ -130,7 +164,8 @@ extension ByteReader {
     }
     var end = self
     for _ in 0..<count { try end.skip(Int(try end.u32())) }
-    return Arguments(encoded: try span(end.offset - offset), count: count)
+    let start = offset
+    return Arguments(encoded: try span(end.offset - start), count: count, payloadOffset: start)
   }
 }
 
@@ -166,6 +201,9 @@ extension RawSpan {
 extension [UInt8] {
   /// Returns whether the bytes equal the uppercase `keyword`, ignoring ASCII case.
   package func matchesKeyword(_ keyword: String) -> Bool { rawSpan.matchesKeyword(keyword) }
+
+  /// The start of the bytes as text, for an error message.
+  var quoted: String { String(decoding: prefix(1024), as: UTF8.self) }
 
   /// The bytes as a lowercase string, for matching command and subcommand names.
   package var lowercasedString: String { String(decoding: self, as: UTF8.self).lowercased() }

@@ -1,3 +1,5 @@
+import RESPCodec
+
 /// A parsed and validated keyspace command.
 ///
 /// A read runs on the node that received it. A write is replicated through the log first.
@@ -42,7 +44,15 @@ package enum Command: Hashable, Sendable {
     switch command.kind {
     case .read(let name): self = .read(try ReadCommand(name, &arguments))
     case .write(let name): self = .write(try WriteCommand(name, &arguments))
+    case .container(.xgroup): try self.init(group: &arguments)
+    case .container(.xinfo): try self.init(streamInfo: &arguments)
+    case .container(.xretention): try self.init(retention: &arguments)
     }
+  }
+
+  /// Returns the `HELP` subcommand of a command.
+  static func help(_ name: String, _ subcommands: String...) -> Command {
+    .read(.constant(.array((subcommands + ["HELP"]).map { .simple("\(name) \($0)") })))
   }
 }
 
@@ -53,17 +63,8 @@ extension Command {
   /// The keys that the command names, in order.
   package var keys: [[UInt8]] {
     switch self {
-    case .read(.get(let key)), .read(.length(let key)), .read(.type(let key)),
-      .read(.streamLength(let key)), .write(.set(let key, _, _)), .write(.setIfAbsent(let key, _)),
-      .write(.increment(let key, _)), .write(.append(let key, _)), .write(.trimStream(let key, _)):
-      [key]
-    case .read(.exists(let keys)), .read(.getMany(let keys)), .write(.delete(let keys)): keys
-    case .read(.streamRange(let range)): [range.key]
-    case .read(.streamRead(let read)): read.sources.map(\.key)
-    case .write(.setMany(let pairs)): stride(from: 0, to: pairs.count, by: 2).map { pairs[$0] }
-    case .write(.appendToStream(let append)): [append.key]
-    case .write(.session(.perform(let write, _, _))): Command.write(write).keys
-    case .read(.keyCount), .write(.clear), .write(.session(.open)): []
+    case .read(let read): read.keys
+    case .write(let write): write.keys
     }
   }
 }

@@ -8,6 +8,12 @@ package struct KeyCommand: Sendable {
   enum Kind {
     case read(ReadCommand.Name)
     case write(WriteCommand.Name)
+    case container(Container)
+  }
+
+  /// A command whose first argument selects a subcommand.
+  enum Container: String {
+    case xgroup, xinfo, xretention
   }
 
   let kind: Kind
@@ -16,7 +22,8 @@ package struct KeyCommand: Sendable {
   private static let byPackedName = Dictionary(
     uniqueKeysWithValues: CommandSignature.all.map { signature in
       let write = WriteCommand.Name(rawValue: signature.name).map(Kind.write)
-      let kind = write ?? .read(ReadCommand.Name(rawValue: signature.name)!)
+      let container = Container(rawValue: signature.name).map(Kind.container)
+      let kind = write ?? container ?? .read(ReadCommand.Name(rawValue: signature.name)!)
       return (
         pack(Array(signature.name.utf8).rawSpan)!,
         KeyCommand(kind: kind, arity: signature.arity)
@@ -47,10 +54,18 @@ package struct KeyCommand: Sendable {
     switch kind {
     case .read(let name): name.rawValue
     case .write(let name): name.rawValue
+    case .container(let name): name.rawValue
     }
   }
 
-  package var isWrite: Bool { if case .write = kind { true } else { false } }
+  /// Returns whether `request`, which names this command, is a valid write.
+  package func isWrite(_ request: [[UInt8]]) -> Bool {
+    switch kind {
+    case .read: false
+    case .write: true
+    case .container: if case .write? = try? Command(request) { true } else { false }
+    }
+  }
 
   /// Returns whether the command accepts `count` arguments, including the command name.
   package func allows(_ count: Int) -> Bool { CommandSignature.allows(count, arity: arity) }

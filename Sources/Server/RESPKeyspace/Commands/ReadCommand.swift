@@ -11,12 +11,21 @@ package enum ReadCommand: Hashable, Sendable {
   case streamLength([UInt8])
   case streamRange(StreamRange)
   case streamRead(StreamRead)
+  case streamInfo(StreamInfo)
+  case pending(PendingQuery)
+  /// The retention policy of a stream, or the default policy.
+  case retention([UInt8]?)
+  /// The `TTL` family. `scale` is the number of milliseconds in the unit of the reply.
+  case timeToLive([UInt8], scale: Int64, isRelative: Bool)
+  case scan(KeyScan)
+  case constant(Reply)
 }
 
 extension ReadCommand {
   enum Name: String {
-    case get, strlen, exists, mget, type, dbsize
-    case xlen, xrange, xrevrange, xread
+    case get, strlen, exists, mget, type, dbsize, keys, scan
+    case ttl, pttl, expiretime, pexpiretime
+    case xlen, xrange, xrevrange, xread, xpending
   }
 
   init(_ name: Name, _ arguments: inout Arguments) throws(CommandError) {
@@ -27,10 +36,39 @@ extension ReadCommand {
     case .mget: self = .getMany(arguments.rest)
     case .type: self = .type(arguments.next())
     case .dbsize: self = .keyCount
+    case .keys: self = .scan(KeyScan(keysMatching: arguments.next()))
+    case .scan: self = .scan(try KeyScan(&arguments))
+    case .ttl: self = .timeToLive(arguments.next(), scale: 1000, isRelative: true)
+    case .pttl: self = .timeToLive(arguments.next(), scale: 1, isRelative: true)
+    case .expiretime: self = .timeToLive(arguments.next(), scale: 1000, isRelative: false)
+    case .pexpiretime: self = .timeToLive(arguments.next(), scale: 1, isRelative: false)
     case .xlen: self = .streamLength(arguments.next())
     case .xrange: self = .streamRange(try StreamRange(&arguments, isReversed: false))
     case .xrevrange: self = .streamRange(try StreamRange(&arguments, isReversed: true))
-    case .xread: self = .streamRead(try StreamRead(&arguments))
+    case .xread: self = .streamRead(try StreamRead(&arguments, isGroupRead: false))
+    case .xpending: self = .pending(try PendingQuery(&arguments))
+    }
+  }
+
+  var keys: [[UInt8]] {
+    switch self {
+    case .get(let key), .length(let key), .type(let key), .streamLength(let key),
+      .retention(let key?), .timeToLive(let key, _, _):
+      [key]
+    case .exists(let keys), .getMany(let keys): keys
+    case .streamRange(let range): [range.key]
+    case .streamRead(let read): read.sources.map(\.key)
+    case .streamInfo(let info): [info.key]
+    case .pending(let query): [query.key]
+    case .keyCount, .retention(nil), .scan, .constant: []
+    }
+  }
+
+  /// Whether the reply consists of stored strings, and needs nothing else from the keyspace.
+  var returnsStrings: Bool {
+    switch self {
+    case .get, .getMany: true
+    default: false
     }
   }
 }
@@ -50,36 +88,41 @@ extension Keyspace {
   func execute(_ command: ReadCommand, _ budget: inout Int) -> Reply {
     guard budget > 0 else { return budgetExceededReply }
     do throws(CommandError) {
-      switch command {
-      case .streamRange(let range): return try execute(range, &budget)
-      case .streamRead(let read): return try execute(read, &budget)
-      default:
-        let reply = try executeLookup(command)
-        budget -= reply.estimatedSize
-        return reply
-      }
+      var available = budget
+      let reply = try evaluate(command, &available)
+      budget -= reply.estimatedSize
+      return reply
     } catch {
+      // The failed read may have taken as long as one that uses up the budget.
+      if error.isAboutSize { budget = 0 }
       return error.reply
     }
   }
 
-  /// Executes a read that does not scan a stream. Such a reply is cheap to build, so its size can
-  /// be deducted from the budget afterwards.
-  private func executeLookup(_ command: ReadCommand) throws(CommandError) -> Reply {
-    switch command {
+  /// Executes a read. A read that builds a long list stops when `budget` is used up.
+  private func evaluate(_ command: ReadCommand, _ budget: inout Int) throws(CommandError) -> Reply {
+    let now = max(clock, Int64(clamping: localTime))
+    return switch command {
     case .get(let key): try lookups.record(string(key)).map(Reply.bulk) ?? .null
-    case .length(let key): .integer(Int64(try lookups.record(string(key))?.count ?? 0))
-    case .exists(let keys): .integer(Int64(keys.count { lookups.record(self[$0]) != nil }))
+    case .length(let key): .count(try lookups.record(string(key))?.count ?? 0)
+    case .exists(let keys): .count(keys.count { lookups.record(self[$0]) != nil })
     case .getMany(let keys):
       .array(
         keys.map {
           if case .string(let value)? = lookups.record(self[$0]) { .bulk(value) } else { .null }
         })
     case .type(let key): .simple(lookups.record(self[key])?.typeName ?? "none")
-    case .keyCount: .integer(Int64(count))
-    case .streamLength(let key): .integer(Int64(try lookups.record(stream(key))?.count ?? 0))
-    case .streamRange, .streamRead:
-      preconditionFailure("stream scans must check the budget for each entry")
+    case .keyCount: .count(count)
+    case .streamLength(let key): .count(try lookups.record(stream(key))?.records.count ?? 0)
+    case .streamRange(let range): try execute(range)
+    case .streamRead(let read): try execute(read, &budget)
+    case .streamInfo(let info): try execute(info, at: now, &budget)
+    case .pending(let query): try execute(query, at: now, &budget)
+    case .retention(let key): try describeRetention(of: key)
+    case .timeToLive(let key, let scale, let isRelative):
+      timeToLive(of: key, scale: scale, isRelative: isRelative, at: now)
+    case .scan(let scan): try execute(scan, &budget)
+    case .constant(let reply): reply
     }
   }
 }

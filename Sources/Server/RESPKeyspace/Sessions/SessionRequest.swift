@@ -3,13 +3,29 @@ import RaftSessions
 
 extension Reply: SessionReply {}
 
+/// Identifies a request in a client session.
+package struct RequestNumber: Hashable, Sendable {
+  package let session: UInt64
+  package let number: UInt64
+
+  package init(session: UInt64, number: UInt64) { (self.session, self.number) = (session, number) }
+
+  /// Parses two arguments, which must exist.
+  package init(_ arguments: inout Arguments) throws(CommandError) {
+    guard let session = Int64(decimal: arguments.next()),
+      let number = Int64(decimal: arguments.next()), session > 0, number > 0
+    else { throw CommandError("ERR session ID and request number must be positive integers") }
+    self.init(session: UInt64(session), number: UInt64(number))
+  }
+}
+
 /// A `RAFT SESSION` command, which makes a write safe to retry (Raft dissertation 6.3).
 package indirect enum SessionRequest: Hashable, Sendable {
   /// `RAFT SESSION` opens a session and returns its ID.
   case open
   /// `RAFT SESSION <session> <number> <command> ...` executes a write at most once. A retry of the
   /// session's latest request returns the original reply.
-  case perform(WriteCommand, number: UInt64, session: UInt64)
+  case perform(WriteCommand, RequestNumber)
 
   /// Returns whether `arguments` starts with `RAFT SESSION`, without validating the remainder.
   package static func matches(_ arguments: [[UInt8]]) -> Bool {
@@ -24,13 +40,11 @@ package indirect enum SessionRequest: Hashable, Sendable {
       return
     }
     guard arguments.remaining > 2 else { throw .arity("raft|session") }
-    guard let session = Int64(decimal: arguments.next()),
-      let number = Int64(decimal: arguments.next()), session > 0, number > 0
-    else { throw CommandError("ERR session ID and request number must be positive integers") }
+    let number = try RequestNumber(&arguments)
     guard !arguments.consumeSessionPrefix(), case .write(let write) = try Command(&arguments) else {
       throw CommandError("ERR only write commands can run in a session")
     }
-    self = .perform(write, number: UInt64(number), session: UInt64(session))
+    self = .perform(write, number)
   }
 }
 
@@ -38,19 +52,27 @@ extension Keyspace {
   mutating func apply(_ request: SessionRequest, at time: UInt64) -> Reply {
     switch request {
     case .open: return .integer(Int64(sessions.open()))
-    case .perform(let write, let number, let session):
-      if let reply = replyToRetry(of: number, in: session) { return reply }
+    case .perform(let write, let request):
+      if let reply = replyToRetry(of: request) { return reply }
       let reply = apply(write, at: time)
-      sessions.record(number, in: session, reply: reply)
+      record(reply, for: request)
       return reply
     }
   }
 
+  /// Caches the reply to a new request.
+  mutating func record(_ reply: Reply, for request: RequestNumber) {
+    let cached = reply.replacingDeferred { RecordReferences($0 as! RecordList) }
+    sessions.record(request.number, in: request.session, reply: cached)
+  }
+
   /// Returns the reply to a request that must not be executed, or `nil` if the request is new.
-  func replyToRetry(of number: UInt64, in session: UInt64) -> Reply? {
-    switch sessions.status(of: number, in: session) {
+  func replyToRetry(of request: RequestNumber) -> Reply? {
+    let (number, session) = (request.number, request.session)
+    return switch sessions.status(of: number, in: session) {
     case .new: nil
-    case .duplicate(let reply): reply
+    case .duplicate(let reply):
+      reply.replacingDeferred { ($0 as! RecordReferences).resolve(in: self) }
     case .replyDropped:
       .error(
         "REPLYDROPPED request \(number) was executed, but its reply was too large to keep; "

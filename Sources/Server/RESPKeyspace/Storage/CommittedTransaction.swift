@@ -2,6 +2,7 @@ internal import DequeModule
 import LogBuffers
 package import LogFormat
 import RESPCodec
+import RaftSessions
 
 /// A `Transaction` decoded from a committed log entry and ready to apply.
 ///
@@ -11,11 +12,14 @@ package struct CommittedTransaction: Sendable {
   fileprivate enum Step: Sendable {
     case command(Command)
     /// The start of an `EXEC`. The replies to the next `count` commands form one array.
-    case exec(count: Int)
+    case exec(count: Int, ExecOptions)
   }
 
   /// The timestamp in milliseconds since the Unix epoch. It is the keyspace's only source of time.
   package let time: UInt64
+  /// Whether the entry is from before leaders stamped the time and keys had versions.
+  fileprivate let isLegacy: Bool
+  fileprivate let payloadBytes: Int
   fileprivate var steps: Deque<Step> = []
 
   /// Decodes an entry payload, or returns `nil` if the payload is not a transaction.
@@ -23,18 +27,18 @@ package struct CommittedTransaction: Sendable {
   /// - Throws: `FormatError` if the transaction is malformed or needs a newer raftlog version. The
   ///   caller must not skip the entry, because other nodes may have applied it.
   package init?(decoding bytes: RawSpan) throws(FormatError) {
-    // Debug builds fail to compile a span of a static property here, so use a local copy.
-    let magic = Transaction.magic
-    guard bytes.byteCount > magic.count,
-      bytes.extracting(..<magic.count).hasSameBytes(as: magic.span)
-    else { return nil }
-    var reader = ByteReader(bytes.extracting(magic.count...))
+    var reader = ByteReader(bytes)
+    guard reader.consume(magic: Transaction.magic) else { return nil }
     let version = try reader.u8()
-    guard (Transaction.version...Transaction.sessionsVersion).contains(version) else {
+    guard (1...Transaction.version).contains(version) else {
       throw FormatError(.unsupported, "unsupported transaction version \(version)")
     }
-    time = try reader.u64()
-    for _ in 0..<(try reader.u32()) { try reader.appendRequestSteps(&steps) }
+    (time, isLegacy, payloadBytes) = (try reader.u64(), version < 3, bytes.byteCount)
+    for _ in 0..<(try reader.u32()) {
+      let exec = try reader.execHeader()
+      if let exec { steps.append(.exec(count: exec.count, exec.options)) }
+      for _ in 0..<(exec?.count ?? 1) { steps.append(.command(try reader.command())) }
+    }
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "trailing bytes after the last request", at: reader.offset)
     }
@@ -47,43 +51,11 @@ package struct CommittedTransaction: Sendable {
 
   /// Whether any command can add data. See `WriteCommand.canGrow`.
   package var canGrow: Bool { commands.contains(where: \.canGrow) }
-
-  /// The distinct keys of the streams that the transaction may append to.
-  package var appendedStreams: [[UInt8]] {
-    var seen: Set<[UInt8]> = []
-    return commands.compactMap(\.appendedStream).filter { seen.insert($0).inserted }
-  }
-}
-
-extension Command {
-  fileprivate var appendedStream: [UInt8]? {
-    switch self {
-    case .write(.appendToStream(let append)),
-      .write(.session(.perform(.appendToStream(let append), _, _))):
-      append.key
-    default: nil
-    }
-  }
 }
 
 extension ByteReader {
   @_lifetime(self: copy self)
-  fileprivate mutating func appendRequestSteps(
-    _ steps: inout Deque<CommittedTransaction.Step>
-  ) throws(FormatError) {
-    let kind = try u8()
-    switch kind {
-    case 0: steps.append(.command(try command()))
-    case 1:
-      let count = Int(try u32())
-      steps.append(.exec(count: count))
-      for _ in 0..<count { steps.append(.command(try command())) }
-    default: throw FormatError(.inconsistent, "unknown request kind \(kind)", at: offset - 1)
-    }
-  }
-
-  @_lifetime(self: copy self)
-  private mutating func command() throws(FormatError) -> Command {
+  fileprivate mutating func command() throws(FormatError) -> Command {
     var arguments = try arguments()
     do throws(CommandError) {
       return try Command(&arguments)
@@ -99,58 +71,123 @@ extension Keyspace {
   ///
   /// - Parameters:
   ///   - transaction: The transaction to apply.
+  ///   - index: The index of its entry.
   ///   - isAwaited: Whether a client on this node waits for the replies. If not, reads are skipped.
   /// - Returns: One reply per request, or an empty array if `isAwaited` is `false`.
   package mutating func apply(
-    _ transaction: consuming CommittedTransaction, isAwaited: Bool = true
+    _ transaction: consuming CommittedTransaction, at index: LogIndex, isAwaited: Bool = true
   ) -> [PendingReply] {
-    let time = transaction.time
-    // Popping each step leaves the keyspace as the only owner of the values that it stores, so
-    // later commands can modify those values in place.
-    guard isAwaited else {
-      while let step = transaction.steps.popFirst() {
-        if case .command(let command) = step { applyIfWrite(command, at: time) }
-      }
-      return []
+    appliedIndex = index
+    // Snapshots of the same age as a legacy entry have no versions and no clock, and replicas must
+    // agree whether they replay the entry or restore such a snapshot.
+    if !transaction.isLegacy {
+      version = index
+      advanceClock(to: Int64(clamping: transaction.time))
     }
-    var remainingWrites = transaction.steps.count {
-      if case .command(.write) = $0 { true } else { false }
-    }
-    var budget = replyBytesMax
-    func reply(to command: consuming Command, _ keyspace: inout Keyspace) -> PendingReply {
-      switch consume command {
-      case .write(let write):
-        remainingWrites -= 1
-        let isRead = write.repliesWithStoredValue
-        let reply = keyspace.apply(write, at: time)
-        // A failed `SET NX GET` changed nothing, and its reply makes the next `APPEND` copy the
-        // value. It therefore shares the budget of the reads.
-        guard isRead, case .bulk = reply else { return .ready(reply) }
-        guard budget > 0 else { return .ready(keyspace.budgetExceededReply) }
-        budget -= reply.estimatedSize
-        return .ready(reply)
-      // Defer a read only if no write follows it. A deferred read holds a copy of the keyspace,
-      // which would force later writes to copy the values that they modify.
-      case .read(let read):
-        return remainingWrites > 0
-          ? .ready(keyspace.execute(read, &budget)) : .deferred(read, keyspace)
-      }
-    }
-    func next(_ keyspace: inout Keyspace, _ steps: inout Deque<CommittedTransaction.Step>)
-      -> PendingReply?
-    {
-      switch steps.popFirst() {
-      case .command(let command): reply(to: command, &keyspace)
-      case .exec(let count): .exec((0..<count).map { _ in next(&keyspace, &steps)! })
-      case nil: nil
-      }
-    }
+    let payloadBytes = transaction.payloadBytes
+    var run = TransactionRun(consume transaction, isAwaited: isAwaited, budget: replyBytesMax)
     var replies: [PendingReply] = []
-    while let reply = next(&self, &transaction.steps) { replies.append(reply) }
+    while let reply = run.applyNextRequest(to: &self) { if isAwaited { replies.append(reply) } }
+    logUsage.didApplyEntry(bytes: payloadBytes)
     return replies
   }
+}
 
-  private mutating func applyIfWrite(_ command: consuming Command, at time: UInt64) {
-    if case .write(let write) = consume command { _ = apply(write, at: time) }
+/// The state of a transaction while it is applied.
+private struct TransactionRun {
+  /// Popping each step leaves the keyspace as the only owner of the values that it stores, so later
+  /// commands can modify those values in place.
+  private var steps: Deque<CommittedTransaction.Step>
+  private let time: UInt64
+  private let isAwaited: Bool
+  private var remainingWrites = 0
+  /// The remaining allowance for the replies that are built now, in bytes.
+  private var budget: Int
+
+  /// The budget of an `EXEC` in a session. It is a constant, because every replica caches the reply.
+  private static let sessionBudget = 4 << 20
+
+  init(_ transaction: consuming CommittedTransaction, isAwaited: Bool, budget: Int) {
+    (time, self.isAwaited, self.budget) = (transaction.time, isAwaited, budget)
+    steps = exchange(&transaction.steps, with: [])
+    guard isAwaited else { return }
+    remainingWrites = steps.count { if case .command(.write) = $0 { true } else { false } }
+  }
+
+  mutating func applyNextRequest(to keyspace: inout Keyspace) -> PendingReply? {
+    keyspace.resetDeliveryBudget()
+    switch steps.popFirst() {
+    case .command(let command): return apply(command, to: &keyspace)
+    case .exec(let count, let options): return applyExec(count, options, to: &keyspace)
+    case nil: return nil
+    }
+  }
+
+  private mutating func nextCommand() -> Command {
+    guard case .command(let command) = steps.popFirst() else {
+      preconditionFailure("an EXEC is followed by its commands")
+    }
+    return command
+  }
+
+  private mutating func applyExec(_ count: Int, _ options: ExecOptions, to keyspace: inout Keyspace)
+    -> PendingReply
+  {
+    if let session = options.session, let reply = keyspace.replyToRetry(of: session) {
+      steps.removeFirst(count)
+      return .ready(reply)
+    }
+    guard keyspace.isUnchanged(options.watches) else {
+      steps.removeFirst(count)
+      if let session = options.session { keyspace.record(.nullArray, for: session) }
+      return .ready(.nullArray)
+    }
+    guard let session = options.session else {
+      return .exec((0..<count).map { _ in apply(nextCommand(), to: &keyspace) })
+    }
+    var (replies, budget) = ([Reply](), Self.sessionBudget)
+    // The limit appears in error messages.
+    let localLimit = exchange(&keyspace.replyBytesMax, with: Self.sessionBudget)
+    for _ in 0..<count {
+      switch nextCommand() {
+      case .write(let write): replies.append(apply(write, to: &keyspace, &budget))
+      case .read(let read): replies.append(keyspace.execute(read, &budget))
+      }
+    }
+    keyspace.replyBytesMax = localLimit
+    keyspace.record(.array(replies), for: session)
+    self.budget -= Self.sessionBudget - budget
+    return .ready(.array(replies))
+  }
+
+  private mutating func apply(_ command: consuming Command, to keyspace: inout Keyspace)
+    -> PendingReply
+  {
+    switch consume command {
+    case .write(let write):
+      remainingWrites -= 1
+      var budget = budget
+      defer { self.budget = budget }
+      return .ready(apply(write, to: &keyspace, &budget))
+    case .read where !isAwaited: return .ready(.null)
+    // Defer a read only if no write follows it. A deferred read holds a copy of the keyspace,
+    // which would force later writes to copy the values that they modify.
+    case .read(let read) where remainingWrites == 0 && read.returnsStrings:
+      return .deferred(read, keyspace)
+    case .read(let read): return .ready(keyspace.execute(read, &budget))
+    }
+  }
+
+  private func apply(
+    _ write: consuming WriteCommand, to keyspace: inout Keyspace, _ budget: inout Int
+  ) -> Reply {
+    let isRead = write.repliesWithStoredValue
+    let reply = keyspace.apply(write, at: time)
+    // A failed `SET NX GET` changed nothing, and its reply makes the next `APPEND` copy the value.
+    // It therefore shares the budget of the reads.
+    guard isRead, case .bulk = reply else { return reply }
+    guard budget > 0 else { return keyspace.budgetExceededReply }
+    budget -= reply.estimatedSize
+    return reply
   }
 }

@@ -1,177 +1,192 @@
+internal import DequeModule
 package import LogBuffers
-package import LogFormat
+import LogFormat
 import RESPCodec
 import RaftSessions
 
-// The snapshot encoding of a keyspace is a sequence of records of about 64 KiB each. A string or a
-// stream chunk can make a record several megabytes long.
-//
-// The first byte of a record is its version. A version 1 record holds a sequence of values:
-//
-//   key   string
-//   kind  u8: 0 for a string, 1 for a stream chunk
-//   body  kind 0: string
-//         kind 1: last ID so far, entry count (u32), entries
-//
-// A string is a u32 length followed by the bytes. An ID is two u64 values. A stream entry is an ID,
-// a field count (u32) and one string per field. A long stream is stored as consecutive chunks under
-// the same key.
-//
-// A version 2 record holds sessions in the format of `SessionTable`, with replies encoded as RESP2.
-//
-// A version 3 record holds a key and a string to append to its value. Only values longer than
-// 4 MiB are split in this way, so that writing and reading a snapshot does not copy them whole.
-//
-// The decoder treats counts as untrusted and allocates memory only for data that is present.
-extension Keyspace {
-  private static let version: UInt8 = 1
-  private static let sessionsVersion: UInt8 = 2
-  static let continuationVersion: UInt8 = 3
-  private static let recordBytes = 64 << 10
-  private static let stringPartBytes = 4 << 20
+/// The first byte of a record in the snapshot of a keyspace.
+enum SnapshotRecordKind: UInt8 {
+  /// Keys in the format from before streams were stored in the log. It is only read.
+  case legacyKeys = 1
+  /// Sessions with replies in RESP2. It is only read.
+  case legacySessions = 2
+  /// A key and a part to append to its string. Values longer than 4 MiB are split in this way, so
+  /// that writing and reading a snapshot does not copy them whole.
+  case stringPart = 3
+  /// A sequence of `SnapshotElement`s, of about 64 KiB in total.
+  case elements = 4
+  /// Sessions in the format of `SessionTable`, with replies as in `ByteWriter.cachedReply`.
+  case sessions = 5
+}
 
-  /// Encodes the keyspace and passes each record to `emit`. `restoreRecord` decodes the records.
+/// The first byte of an element of a snapshot record.
+///
+/// Integers are u64 unless noted. A string is a u32 length followed by the bytes, and an ID is two
+/// integers. An optional value is preceded by 0 or 1 (u8). A policy is its four optional limits. A
+/// key is a string, a serial number, a version and a deadline. The elements of a stream, a group
+/// and a consumer follow it directly, possibly in later records.
+enum SnapshotElement: UInt8 {
+  /// The applied index, the version, the clock, the last serial number, the size of the last
+  /// extent, the default policy, the version of the last flush, and a list of deletion slots (u32)
+  /// with their versions.
+  case header
+  /// The first index of an extent.
+  case extent
+  /// A string.
+  case importedBody
+  /// A key and a string.
+  case string
+  /// A key, the last ID, the highest deleted ID, the number of records ever added, the trim
+  /// deadline and an optional policy.
+  case stream
+  /// The ID, index, offset (u32) and size (u32) of the first record, and a string with the others.
+  /// See `RecordChunk`.
+  case chunk
+  /// A name, the last delivered ID and the optional number of records read.
+  case group
+  /// A name and the time of the last activity.
+  case consumer
+  /// An ID, the time of its last delivery and the number of deliveries.
+  case delivery
+}
+
+extension Keyspace {
+  /// An upper bound on the size of a snapshot, apart from small session replies.
+  package var snapshotBytesEstimate: Int {
+    usedBytes - 200 * count + sessions.largeReplyBytes + 64 * sessions.count
+      + (hasImportedRecords ? logUsage.liveBytes : 0)
+  }
+
+  /// Encodes the keyspace and passes each record to `emit`. `KeyspaceDecoder` decodes the records.
   package func encode<E: Error>(_ emit: (Bytes) throws(E) -> Void) throws(E) {
-    var record = Self.makeRecordWriter()
-    func flush(ifMoreThan bytes: Int) throws(E) {
-      guard record.count > bytes else { return }
-      var full = Self.makeRecordWriter()
+    let (recordBytes, stringPartBytes) = (64 << 10, 4 << 20)
+    var record = ByteWriter(capacity: recordBytes + recordBytes / 4)
+    record.u8(SnapshotRecordKind.elements.rawValue)
+    func flush() throws(E) {
+      guard record.count > 1 else { return }
+      var full = ByteWriter(capacity: recordBytes + recordBytes / 4)
+      full.u8(SnapshotRecordKind.elements.rawValue)
       swap(&full, &record)
       try emit(full.finish())
     }
-    for (key, value) in keysAndValues {
-      switch value {
-      case .string(let text) where text.count <= Self.stringPartBytes:
-        record.stringValue(text, under: key)
-      case .string(let text):
-        record.stringValue(Array(text.prefix(Self.stringPartBytes)), under: key)
-        try flush(ifMoreThan: 0)
-        for start in stride(from: Self.stringPartBytes, to: text.count, by: Self.stringPartBytes) {
-          let part = Array(text[start...].prefix(Self.stringPartBytes))
-          var continuation = ByteWriter(capacity: 9 + key.count + part.count)
-          continuation.u8(Self.continuationVersion)
-          continuation.byteString(key)
-          continuation.byteString(part)
-          try emit(continuation.finish())
+    func write(_ element: SnapshotElement, _ body: (inout ByteWriter) -> Void) throws(E) {
+      record.u8(element.rawValue)
+      body(&record)
+      if record.count > recordBytes { try flush() }
+    }
+    func write(_ stream: RecordStream) throws(E) {
+      for chunk in stream.records.chunks { try write(.chunk) { $0.chunk(chunk) } }
+      for (name, group) in stream.groups.elements {
+        try write(.group) { writer in
+          writer.byteString(name.bytes)
+          writer.streamID(group.lastID)
+          writer.optional(group.readCount) { $0.integer($1) }
         }
-      case .stream(let stream):
-        for chunk in stream.snapshotChunks {
-          record.streamChunk(chunk, under: key)
-          try flush(ifMoreThan: Self.recordBytes)
+        for (name, consumer) in group.consumers.elements {
+          try write(.consumer) { writer in
+            writer.byteString(name.bytes)
+            writer.integer(consumer.seenTime)
+          }
+          for (id, _) in consumer.pending.elements {
+            let delivery = group.pending[id]!
+            try write(.delivery) { writer in
+              writer.streamID(id)
+              writer.integer(delivery.time)
+              writer.integer(delivery.count)
+            }
+          }
         }
       }
-      try flush(ifMoreThan: Self.recordBytes)
     }
-    try flush(ifMoreThan: 1)
+
+    try write(.header) { $0.header(of: self) }
+    for extent in logUsage.extents { try write(.extent) { $0.u64(extent.firstIndex) } }
+    for body in logUsage.importedBodies { try write(.importedBody) { $0.byteString(body.array) } }
+    for (_, key) in keysBySerial.elements {
+      let item = storedItem(key)!
+      switch item.value {
+      case .string(let text):
+        try write(.string) { writer in
+          writer.key(key, item)
+          writer.byteString(text.count > stringPartBytes ? Array(text[..<stringPartBytes]) : text)
+        }
+        for start in stride(from: stringPartBytes, to: text.count, by: stringPartBytes) {
+          try flush()
+          let part = Array(text[start...].prefix(stringPartBytes))
+          var writer = ByteWriter(capacity: 9 + key.count + part.count)
+          writer.u8(SnapshotRecordKind.stringPart.rawValue)
+          writer.byteString(key)
+          writer.byteString(part)
+          try emit(writer.finish())
+        }
+      case .stream(let stream):
+        try write(.stream) { writer in
+          writer.key(key, item)
+          writer.counters(of: stream)
+        }
+        try write(stream)
+      }
+    }
+    try flush()
     try encodeSessions(emit)
   }
 
   private func encodeSessions<E: Error>(_ emit: (Bytes) throws(E) -> Void) throws(E) {
     try sessions.encode { reply in
       var writer = ByteWriter(capacity: reply.estimatedSize)
-      reply.encode(to: &writer, .resp2)
+      writer.cachedReply(reply)
       return writer.finish()
     } _: { (record) throws(E) in
       var writer = ByteWriter(capacity: 1 + record.count)
-      writer.u8(Self.sessionsVersion)
+      writer.u8(SnapshotRecordKind.sessions.rawValue)
       writer.bytes(record.span)
       try emit(writer.finish())
-    }
-  }
-
-  private mutating func restoreSessions(_ record: RawSpan) throws(FormatError) {
-    try sessions.load(record) { (bytes) throws(FormatError) in
-      var consumed = 0
-      guard let reply = try? Reply(decoding: bytes, consumed: &consumed),
-        consumed == bytes.byteCount
-      else {
-        throw FormatError(.inconsistent, "stored session reply is not valid RESP")
-      }
-      return reply
-    }
-  }
-
-  private static func makeRecordWriter() -> ByteWriter {
-    var writer = ByteWriter(capacity: recordBytes + recordBytes / 4)
-    writer.u8(version)
-    return writer
-  }
-
-  /// Decodes one snapshot record and adds its contents to the keyspace.
-  package mutating func restoreRecord(_ record: RawSpan) throws(FormatError) {
-    var reader = ByteReader(record)
-    let version = try reader.u8()
-    if version == Self.sessionsVersion { return try restoreSessions(record.extracting(1...)) }
-    if version == Self.continuationVersion {
-      let (key, part) = (try reader.byteString(), try reader.byteString())
-      guard reader.remaining == 0, (try? string(key)) != nil else {
-        throw FormatError(.inconsistent, "continuation of a missing string", at: reader.offset)
-      }
-      return modify(key, default: .string([])) { $0.append(part) }
-    }
-    guard version == Self.version else {
-      throw FormatError(.unsupported, "unsupported keyspace version \(version)")
-    }
-    while reader.remaining > 0 {
-      let key = try reader.byteString()
-      let kind = try reader.u8()
-      let isConsistent: Bool
-      switch kind {
-      case 0:
-        isConsistent = self[key] == nil
-        self[key] = .string(try reader.byteString())
-      case 1:
-        let chunk = try reader.streamChunk()
-        isConsistent = modify(key, default: .stream(EntryStream())) { $0.appendChunk(chunk) }
-      default: throw FormatError(.unsupported, "unknown value kind \(kind)", at: reader.offset - 1)
-      }
-      guard isConsistent else {
-        throw FormatError(
-          .inconsistent, "duplicate key or out-of-order stream ID", at: reader.offset)
-      }
     }
   }
 }
 
 extension ByteWriter {
-  fileprivate mutating func stringValue(_ value: [UInt8], under key: [UInt8]) {
-    byteString(key)
-    u8(0)
-    byteString(value)
-  }
-
-  fileprivate mutating func streamChunk(_ chunk: EntryStream.SnapshotChunk, under key: [UInt8]) {
-    byteString(key)
-    u8(1)
-    streamID(chunk.lastID)
-    list(chunk.entries) { writer, entry in
-      writer.streamID(entry.id)
-      writer.list(entry.fields) { writer, field in writer.byteString(field) }
+  fileprivate mutating func header(of keyspace: Keyspace) {
+    u64(keyspace.appliedIndex)
+    u64(keyspace.version)
+    integer(keyspace.clock)
+    u64(keyspace.lastSerial)
+    u64(UInt64(keyspace.logUsage.tailBytes))
+    retention(keyspace.defaultRetention)
+    u64(keyspace.deletions.flushVersion)
+    list(keyspace.deletions.slots.enumerated().filter { $0.element > 0 }) { writer, slot in
+      writer.u32(UInt32(slot.offset))
+      writer.u64(slot.element)
     }
   }
 
-  private mutating func streamID(_ id: StreamID) {
-    u64(id.milliseconds)
-    u64(id.sequence)
+  fileprivate mutating func key(_ key: [UInt8], _ item: Keyspace.Item) {
+    byteString(key)
+    u64(item.serial)
+    u64(item.version)
+    integer(item.deadline)
   }
-}
 
-extension ByteReader {
-  @_lifetime(self: copy self)
-  fileprivate mutating func streamChunk() throws(FormatError) -> EntryStream.SnapshotChunk {
-    let lastID = try streamID()
-    var entries: [EntryStream.Entry] = []
-    for _ in 0..<(try u32()) {
-      let id = try streamID()
-      var fields: [[UInt8]] = []
-      for _ in 0..<(try u32()) { fields.append(try byteString()) }
-      entries.append(EntryStream.Entry(id: id, fields: fields))
+  fileprivate mutating func counters(of stream: RecordStream) {
+    streamID(stream.lastID)
+    streamID(stream.maxDeletedID)
+    integer(stream.addedCount)
+    integer(stream.trimDeadline)
+    optional(stream.retention) { $0.retention($1) }
+  }
+
+  fileprivate mutating func chunk(_ chunk: RecordChunk) {
+    streamID(chunk.first.id)
+    u64(chunk.first.location.index)
+    u32(chunk.first.location.offset)
+    u32(chunk.first.location.size)
+    byteString(Array(chunk.deltas))
+  }
+
+  private mutating func retention(_ policy: StreamRetention) {
+    for limit in [policy.lengthMax, policy.secondsMax, policy.bytesMax] {
+      optional(limit) { $0.integer($1) }
     }
-    return EntryStream.SnapshotChunk(entries: entries, lastID: lastID)
-  }
-
-  @_lifetime(self: copy self)
-  private mutating func streamID() throws(FormatError) -> StreamID {
-    StreamID(try u64(), try u64())
+    optional(policy.idMin) { $0.streamID($1) }
   }
 }

@@ -1,29 +1,26 @@
 package import LogBuffers
-package import LogFormat
+import LogFormat
 import RaftSessions
 
-/// Counts the contents of a keyspace snapshot without keeping its values in memory.
+/// Counts the contents of a keyspace snapshot without keeping its strings in memory.
 package struct KeyspaceSummary {
   package private(set) var stringCount = 0
   package private(set) var sessionCount = 0
   package private(set) var streams: [[UInt8]: (entryCount: Int, lastID: StreamID)] = [:]
 
-  package init() {}
-
   package var keyCount: Int { stringCount + streams.count }
 
-  /// Adds the next record of the snapshot. A stream may continue over several records.
-  package mutating func add(_ record: Bytes) throws(FormatError) {
-    guard record.first != Keyspace.continuationVersion else { return }
-    var part = Keyspace()
-    try part.restoreRecord(record.span)
-    sessionCount += part.sessions.count
-    for (key, value) in part.keysAndValues {
-      switch value {
-      case .string: stringCount += 1
-      case .stream(let stream):
-        streams[key] = ((streams[key]?.entryCount ?? 0) + stream.count, stream.lastID)
-      }
+  /// Reads the records that `next` returns.
+  ///
+  /// - Throws: The error of `next`, or `FormatError` if the records are not those of a keyspace.
+  package init(reading next: () throws -> Bytes?) throws {
+    var decoder = KeyspaceDecoder(keepsStrings: false)
+    while let record = try next() { try decoder.add(record.span) }
+    let keyspace = try decoder.finish()
+    (stringCount, sessionCount) = (decoder.stringCount, keyspace.sessions.count)
+    for (_, key) in keyspace.streamKeys.elements {
+      guard case .stream(let stream)? = keyspace.storedItem(key)?.value else { continue }
+      streams[key] = (stream.records.count, stream.lastID)
     }
   }
 }

@@ -3,14 +3,14 @@ package import RESPCodec
 /// A reply whose evaluation can be deferred until the client is ready to receive it.
 ///
 /// Deferring reads makes a transaction cheaper to apply. The node that serves the client defers the
-/// reads that follow the transaction's last write. Earlier reads run immediately and share a budget
+/// reads of strings that follow the last write. Other reads run immediately and share a budget
 /// of `Keyspace.replyBytesMax`. The other nodes execute only the writes. A deferred read sees the
 /// keyspace as of the read's position in the log.
 package enum PendingReply: Sendable {
   /// A reply that has already been computed.
   case ready(Reply)
   /// A read that has not run yet, with a copy-on-write copy of the keyspace to run it against.
-  case deferred(ReadCommand, Keyspace)
+  indirect case deferred(ReadCommand, Keyspace)
   /// The replies to the commands of an `EXEC`, which are sent as one array.
   case exec([PendingReply])
 }
@@ -28,16 +28,20 @@ extension PendingReply {
     case .ready: self
     case .exec(let items): .exec(items.map(\.detached))
     case .deferred(let read, let keyspace):
-      switch read {
-      case .get, .getMany, .streamRange, .streamRead:
-        .deferred(read, keyspace.subset(Command.read(read).keys))
-      case .length, .exists, .type, .keyCount, .streamLength: .ready(keyspace.execute(read))
-      }
+      .deferred(read, keyspace.stringSubset(Command.read(read).keys))
     }
   }
 
-  /// Returns the memory that `detached` replies of one transaction keep alive. A read keeps its
-  /// entire stream alive, even if it returns only a few entries.
+  /// Calls `body` with the records of the replies that have been computed.
+  package func forEachRecordList(_ body: (RecordList) -> Void) {
+    switch self {
+    case .ready(let reply): reply.forEachDeferred { body($0 as! RecordList) }
+    case .exec(let items): for item in items { item.forEachRecordList(body) }
+    case .deferred: break
+    }
+  }
+
+  /// Returns the memory that `detached` replies of one transaction keep alive.
   package static func retainedBytes(of pending: [PendingReply]) -> Int {
     // The deferred reads of a transaction see the same state, so they share the value of a key.
     var keys: Set<[UInt8]> = []
@@ -125,19 +129,24 @@ extension Keyspace {
 
   private func rejection(of request: Request) -> Reply {
     let error = CommandError.outOfMemory
-    guard case .command(let arguments) = request else {
-      return .error("EXECABORT Transaction discarded because of: \(error.message)")
-    }
     // `OOM` means "not executed", so the retry of an executed request must get its own reply.
-    guard case .write(.session(.perform(_, let number, let session)))? = try? Command(arguments)
-    else { return error.reply }
-    return replyToRetry(of: number, in: session) ?? error.reply
+    switch request {
+    case .exec(_, let options):
+      return options.session.flatMap(replyToRetry)
+        ?? .error("EXECABORT Transaction discarded because of: \(error.message)")
+    case .command(let arguments):
+      guard case .write(.session(.perform(_, let number)))? = try? Command(arguments) else {
+        return error.reply
+      }
+      return replyToRetry(of: number) ?? error.reply
+    }
   }
 
   private func deferReads(_ request: Request) -> PendingReply {
     switch request {
     case .command(let arguments): deferRead(arguments)
-    case .exec(let commands): .exec(commands.map(deferRead))
+    case .exec(let commands, let options):
+      isUnchanged(options.watches) ? .exec(commands.map(deferRead)) : .ready(.nullArray)
     }
   }
 

@@ -6,7 +6,20 @@ package enum Request: Hashable, Sendable {
   /// A command name followed by its arguments.
   case command([[UInt8]])
   /// The commands between `MULTI` and `EXEC`, whose replies form one array.
-  case exec([[[UInt8]]])
+  case exec([[[UInt8]]], ExecOptions = ExecOptions())
+}
+
+/// The conditions under which the commands of an `EXEC` run.
+package struct ExecOptions: Hashable, Sendable {
+  package var watches: [Watch] = []
+  /// The request number that covers the entire transaction, if any.
+  package var session: RequestNumber?
+
+  package init() {}
+
+  package var isEmpty: Bool { watches.isEmpty && session == nil }
+  /// An upper bound on the encoded size.
+  package var bytes: Int { watches.reduce(21) { $0 + 12 + $1.key.count } }
 }
 
 extension Request {
@@ -16,17 +29,20 @@ extension Request {
     func canGrow(_ arguments: [[UInt8]]) -> Bool { (try? Command(arguments))?.canGrow ?? false }
     return switch self {
     case .command(let arguments): canGrow(arguments)
-    case .exec(let commands): commands.contains(where: canGrow)
+    case .exec(let commands, _): commands.contains(where: canGrow)
     }
   }
 
   /// Whether any command of the request, which must be valid, is a write.
   package var isWrite: Bool {
     // `RAFT SESSION` is the only command that is not a `KeyCommand`.
-    func isWrite(_ arguments: [[UInt8]]) -> Bool { KeyCommand.named(arguments[0])?.isWrite ?? true }
+    func isWrite(_ arguments: [[UInt8]]) -> Bool {
+      KeyCommand.named(arguments[0])?.isWrite(arguments) ?? true
+    }
     return switch self {
     case .command(let arguments): isWrite(arguments)
-    case .exec(let commands): commands.contains(where: isWrite)
+    case .exec(let commands, let options):
+      options.session != nil || commands.contains(where: isWrite)
     }
   }
 
@@ -35,7 +51,7 @@ extension Request {
     func size(of command: [[UInt8]]) -> Int { command.reduce(4) { $0 + 4 + $1.count } }
     return switch self {
     case .command(let arguments): 1 + size(of: arguments)
-    case .exec(let commands): commands.reduce(5) { $0 + size(of: $1) }
+    case .exec(let commands, let options): commands.reduce(5 + options.bytes) { $0 + size(of: $1) }
     }
   }
 }
@@ -44,31 +60,35 @@ extension Request {
 ///
 ///     offset  size  field
 ///          0     4  magic "\nKV:"
-///          4     1  version: the lowest that supports all of the commands
+///          4     1  version: 3
 ///          5     8  timestamp
 ///         13     4  request count
 ///         17        requests
 ///
-/// A request is either the byte 0 and one command, or the byte 1, a command count (u32) and the
-/// commands of an `EXEC`. A command is an argument count (u32) followed by the length (u32) and
-/// bytes of each argument. The magic starts with a newline so that a line of text appended to the
-/// same log cannot be mistaken for a transaction.
+/// A request starts with its kind (u8):
+///
+/// - 0: One command, which is an argument count (u32) followed by the length (u32) and bytes of each
+///   argument.
+/// - 1: A command count (u32) and the commands of an `EXEC`.
+/// - 2: Like 1, but first a list of watched keys with their versions (u64), and the byte 0, or the
+///   byte 1 with a session ID and a request number (u64 each).
+///
+/// A transaction without requests only advances the clock. The fields of an `XADD` stay in the entry
+/// as the body of the record. Version 2 added sessions. In version 3, the timestamp is the leader's.
 ///
 /// Only validated commands may be encoded, because a node stops at an entry that it cannot parse
 /// (see `CommittedTransaction`). When you add a command or an option, add a version and write it
 /// only for transactions that use the new feature. Older nodes then keep working until a client
 /// uses that feature.
 package struct Transaction: Hashable, Sendable {
-  /// The time on the node that received the requests, in milliseconds since the Unix epoch.
+  /// The time in milliseconds since the Unix epoch. The leader replaces a follower's time.
   package var time: UInt64
   package var requests: [Request]
 
   static let magic = Bytes("\nKV:")
   private static let requestCountOffset = 13
   private static let headerBytes = 17
-  static let version: UInt8 = 1
-  /// The version of transactions that contain `RAFT SESSION`.
-  static let sessionsVersion: UInt8 = 2
+  static let version: UInt8 = 3
 
   package init(time: UInt64, requests: [Request]) {
     self.time = time
@@ -85,35 +105,30 @@ package struct Transaction: Hashable, Sendable {
     try reader.skip(Self.requestCountOffset)
     var requests: [Request] = []
     for _ in 0..<(try reader.u32()) {
-      let isExec = try reader.u8() == 1
+      let exec = try reader.execHeader()
       var commands: [[[UInt8]]] = []
-      for _ in 0..<(isExec ? try reader.u32() : 1) {
+      for _ in 0..<(exec?.count ?? 1) {
         let arguments = try reader.arguments()
         commands.append(arguments.rest)
       }
-      requests.append(isExec ? .exec(commands) : .command(commands[0]))
+      requests.append(exec.map { .exec(commands, $0.options) } ?? .command(commands[0]))
     }
     self.init(time: validated.time, requests: requests)
-  }
-
-  private var hasSessions: Bool {
-    requests.contains {
-      if case .command(let arguments) = $0 { SessionRequest.matches(arguments) } else { false }
-    }
   }
 
   package var encoded: Bytes {
     var writer = ByteWriter(capacity: Self.headerBytes + requests.reduce(0) { $0 + $1.encodedSize })
     writer.bytes(Self.magic.span)
-    writer.u8(hasSessions ? Self.sessionsVersion : Self.version)
+    writer.u8(Self.version)
     writer.u64(time)
     writer.list(requests) { writer, request in
       switch request {
       case .command(let arguments):
         writer.u8(0)
         writer.command(arguments)
-      case .exec(let commands):
-        writer.u8(1)
+      case .exec(let commands, let options):
+        writer.u8(options.isEmpty ? 1 : 2)
+        if !options.isEmpty { writer.execOptions(options) }
         writer.list(commands) { writer, arguments in writer.command(arguments) }
       }
     }
@@ -121,7 +136,38 @@ package struct Transaction: Hashable, Sendable {
   }
 }
 
+extension ByteReader {
+  /// Reads the start of a request. Returns `nil` if the request is a single command.
+  @_lifetime(self: copy self)
+  mutating func execHeader() throws(FormatError) -> (count: Int, options: ExecOptions)? {
+    let kind = try u8()
+    guard kind > 0 else { return nil }
+    guard kind <= 2 else {
+      throw FormatError(.inconsistent, "unknown request kind \(kind)", at: offset - 1)
+    }
+    var options = ExecOptions()
+    if kind == 2 {
+      for _ in 0..<(try u32()) {
+        options.watches.append(Watch(key: try byteString(), version: try u64()))
+      }
+      if try u8() != 0 { options.session = RequestNumber(session: try u64(), number: try u64()) }
+    }
+    return (Int(try u32()), options)
+  }
+}
+
 extension ByteWriter {
+  fileprivate mutating func execOptions(_ options: ExecOptions) {
+    list(options.watches) { writer, watch in
+      writer.byteString(watch.key)
+      writer.u64(watch.version)
+    }
+    optional(options.session) { writer, request in
+      writer.u64(request.session)
+      writer.u64(request.number)
+    }
+  }
+
   fileprivate mutating func command(_ arguments: [[UInt8]]) {
     list(arguments) { writer, argument in writer.byteString(argument) }
   }

@@ -1,3 +1,4 @@
+import LogFormat
 import RESPCodec
 
 /// An `XADD` command, which appends an entry to a stream.
@@ -11,10 +12,18 @@ package struct StreamAppend: Hashable, Sendable {
     case explicit(StreamID)
   }
 
+  /// The range of the entry's payload that holds the fields and values. It is not compared, so that
+  /// a command equals its decoded copy.
+  fileprivate struct Body: Hashable {
+    let range: Range<Int>
+
+    static func == (a: Body, b: Body) -> Bool { true }
+    func hash(into hasher: inout Hasher) {}
+  }
+
   package var key: [UInt8]
   package var idSpecifier: IDSpecifier
-  /// Alternating field names and values.
-  package var fields: [[UInt8]]
+  fileprivate var body: Body
   package var trim: StreamTrim?
   /// Whether to create the stream if it does not exist. `NOMKSTREAM` sets this to `false`.
   package var createsStream = true
@@ -32,8 +41,8 @@ extension StreamAppend {
     guard !arguments.isAtEnd else { throw .arity("xadd") }
     idSpecifier = try IDSpecifier(arguments.next())
     trim = try options.finish()
-    fields = arguments.rest
-    guard !fields.isEmpty, fields.count.isMultiple(of: 2) else { throw .arity("xadd") }
+    body = Body(range: arguments.restInPayload)
+    guard !arguments.isAtEnd, arguments.remaining.isMultiple(of: 2) else { throw .arity("xadd") }
     guard idSpecifier != .explicit(.min) else {
       throw CommandError("ERR The ID specified in XADD must be greater than 0-0")
     }
@@ -59,35 +68,32 @@ extension Keyspace {
   mutating func apply(
     _ append: StreamAppend, at time: UInt64
   ) throws(CommandError) -> Reply {
-    let lastID = try stream(append.key)?.lastID
-    guard lastID != nil || append.createsStream else { return .null }
-    let id = try (lastID ?? .min).nextEntryID(append.idSpecifier, at: time)
-    modifyStream(append.key) { stream in
-      stream.append(EntryStream.Entry(id: id, fields: append.fields))
-      if let trim = append.trim { _ = stream.trim(trim) }
+    if try !hasStream(append.key) {
+      guard append.createsStream else { return .null }
+      createStream(append.key)
     }
-    return .bulk(id.description)
+    let body = append.body.range
+    precondition(!body.isEmpty, "the command must come from a log entry")
+    let location = RecordLocation(
+      index: appliedIndex, offset: UInt32(body.lowerBound), size: UInt32(body.count))
+    return try modifyStream(append.key) { (stream, usage) throws(CommandError) in
+      let id = try stream.lastID.nextEntryID(append.idSpecifier, at: time)
+      stream.append(StreamRecord(id: id, location: location), &usage)
+      if let trim = append.trim { stream.trim(trim, &usage) }
+      return id.reply
+    }
   }
 
   mutating func apply(_ trim: StreamTrim, to key: [UInt8]) throws(CommandError) -> Reply {
-    guard try stream(key) != nil else { return .integer(0) }
-    return .integer(Int64(modifyStream(key) { $0.trim(trim) }))
+    guard try hasStream(key) else { return .integer(0) }
+    return try modifyStream(key) { stream, usage in .count(stream.trim(trim, &usage)) }
   }
 
-  /// Modifies the stream under `key` in place, creating it if needed. The key must not hold a
-  /// string.
-  private mutating func modifyStream<T>(_ key: [UInt8], _ body: (inout EntryStream) -> T) -> T {
-    modify(key, default: .stream(EntryStream())) { $0.modifyStream(body) }
-  }
-}
-
-extension StoredValue {
-  fileprivate mutating func modifyStream<T>(_ body: (inout EntryStream) -> T) -> T {
-    guard case .stream(var stream) = self else { preconditionFailure("value is not a stream") }
-    // Make `stream` uniquely referenced to avoid a copy on every modification.
-    self = .string([])
-    defer { self = .stream(stream) }
-    return body(&stream)
+  /// Applies `XDEL`.
+  mutating func delete(_ ids: [StreamID], from key: [UInt8]) throws(CommandError) -> Reply {
+    guard try hasStream(key) else { return .integer(0) }
+    return try modifyStream(key) { stream, usage in .count(ids.count { stream.delete($0, &usage) })
+    }
   }
 }
 

@@ -1,4 +1,6 @@
-/// The ID of a stream entry, made of a timestamp and a sequence number, as in `1700000000000-0`.
+import RESPCodec
+
+/// The ID of a stream record, made of a timestamp and a sequence number, as in `1700000000000-0`.
 package struct StreamID: Hashable, Sendable, Comparable {
   package var milliseconds: UInt64
   package var sequence: UInt64
@@ -44,6 +46,41 @@ extension StreamID {
     }
     self.init(milliseconds, sequence)
   }
+
+  /// Like `init(_:defaultSequence:)`, but also accepts `-` and `+` for the lowest and highest ID.
+  init(bound text: [UInt8], defaultSequence: UInt64) throws(CommandError) {
+    switch text {
+    case [UInt8(ascii: "-")]: self = .min
+    case [UInt8(ascii: "+")]: self = .max
+    default: try self.init(text, defaultSequence: defaultSequence)
+    }
+  }
+
+  /// Parses the start of a range. An exclusive bound, written `(id`, becomes the next ID.
+  init(rangeStart text: [UInt8]) throws(CommandError) {
+    guard text.first == UInt8(ascii: "(") else {
+      try self.init(bound: text, defaultSequence: 0)
+      return
+    }
+    guard let id = try StreamID(Array(text.dropFirst()), defaultSequence: 0).next else {
+      throw CommandError("ERR invalid start ID for the interval")
+    }
+    self = id
+  }
+
+  /// Parses the end of a range. An exclusive bound, written `(id`, becomes the previous ID.
+  init(rangeEnd text: [UInt8]) throws(CommandError) {
+    guard text.first == UInt8(ascii: "(") else {
+      try self.init(bound: text, defaultSequence: .max)
+      return
+    }
+    guard let id = try StreamID(Array(text.dropFirst()), defaultSequence: .max).previous else {
+      throw CommandError("ERR invalid end ID for the interval")
+    }
+    self = id
+  }
+
+  var reply: Reply { .bulk(description) }
 
   static func parseComponent(_ text: ArraySlice<UInt8>) -> UInt64? {
     guard text.first.map({ (0x30...0x39).contains($0) }) ?? false else { return nil }

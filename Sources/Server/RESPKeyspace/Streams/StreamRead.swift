@@ -1,6 +1,6 @@
 import RESPCodec
 
-/// An `XREAD` command, which reads the entries after a given position in one or more streams.
+/// An `XREAD` or `XREADGROUP` command, which reads records from one or more streams.
 package struct StreamRead: Hashable, Sendable {
   package enum Position: Hashable, Sendable {
     case after(StreamID)
@@ -8,6 +8,8 @@ package struct StreamRead: Hashable, Sendable {
     case end
     /// `+` selects the last entry. If the stream is empty, a blocking read waits for new entries.
     case last
+    /// `>` selects the records that the group has not delivered yet.
+    case undelivered
   }
 
   package struct Source: Hashable, Sendable {
@@ -15,7 +17,20 @@ package struct StreamRead: Hashable, Sendable {
     package var position: Position
   }
 
+  package struct Consumer: Hashable, Sendable {
+    package let group: MemberName
+    package let name: MemberName
+    /// Whether delivered records stay pending until `XACK`. `NOACK` sets this to `false`.
+    var acknowledges = true
+  }
+
+  /// The size of the bodies after which a read returns no more records. The client continues with
+  /// another read.
+  static let bodyBytesMax = 64 << 20
+
   package var sources: [Source] = []
+  /// The consumer of an `XREADGROUP`.
+  package var consumer: Consumer?
   /// The maximum number of entries per stream, or `nil` for no limit.
   package var count: Int?
   /// The `BLOCK` timeout. Zero waits indefinitely, and `nil` does not block.
@@ -23,7 +38,8 @@ package struct StreamRead: Hashable, Sendable {
 }
 
 extension StreamRead {
-  init(_ arguments: inout Arguments) throws(CommandError) {
+  init(_ arguments: inout Arguments, isGroupRead: Bool) throws(CommandError) {
+    var acknowledges = true
     while !arguments.consumeOption("STREAMS") {
       if arguments.consumeOption("BLOCK") {
         blockMilliseconds = try arguments.nextTimeout()
@@ -31,34 +47,51 @@ extension StreamRead {
         let limit = try arguments.nextInteger()
         count = limit > 0 ? Int(limit) : nil
       } else if arguments.remaining > 2, arguments.consumeKeyword("GROUP") {
-        throw .requiresConsumerGroup("GROUP")
+        guard isGroupRead else { throw .requiresConsumerGroup("GROUP") }
+        consumer = Consumer(group: MemberName(arguments.next()), name: MemberName(arguments.next()))
       } else if arguments.consumeKeyword("NOACK") {
-        throw .requiresConsumerGroup("NOACK")
+        guard isGroupRead else { throw .requiresConsumerGroup("NOACK") }
+        acknowledges = false
       } else {
         throw .syntax
       }
     }
     let rest = arguments.rest
     guard rest.count.isMultiple(of: 2) else {
+      let (name, ids) = isGroupRead ? ("xreadgroup", "ID or '>'") : ("xread", "ID, '+', or '$'")
       throw CommandError(
-        "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be "
-          + "specified.")
+        "ERR Unbalanced '\(name)' list of streams: for each stream key an \(ids) must be specified."
+      )
     }
+    guard isGroupRead == (consumer != nil) else {
+      throw CommandError("ERR Missing GROUP option for XREADGROUP")
+    }
+    consumer?.acknowledges = acknowledges
     for (key, id) in zip(rest.prefix(rest.count / 2), rest.suffix(rest.count / 2)) {
-      sources.append(Source(key: key, position: try Position(id)))
+      sources.append(Source(key: key, position: try Position(id, isGroupRead: isGroupRead)))
     }
   }
 }
 
 extension StreamRead.Position {
-  fileprivate init(_ text: [UInt8]) throws(CommandError) {
+  fileprivate init(_ text: [UInt8], isGroupRead: Bool) throws(CommandError) {
     switch text {
-    case [UInt8(ascii: "$")]: self = .end
-    case [UInt8(ascii: "+")]: self = .last
+    case [UInt8(ascii: "$")]:
+      guard !isGroupRead else {
+        throw CommandError(
+          "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history "
+            + "of this consumer by specifying a proper ID, or use the > ID to get new messages. "
+            + "The $ ID would just return an empty result set.")
+      }
+      self = .end
+    case [UInt8(ascii: "+")] where !isGroupRead: self = .last
     case [UInt8(ascii: ">")]:
-      throw CommandError(
-        "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
-          + "<consumer> option.")
+      guard isGroupRead else {
+        throw CommandError(
+          "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
+            + "<consumer> option.")
+      }
+      self = .undelivered
     default: self = .after(try StreamID(text, defaultSequence: 0))
     }
   }
@@ -87,19 +120,29 @@ extension Keyspace {
   }
 
   /// Returns the ID of the newest entry under `key`, or `nil` if there is no stream entry.
-  package func newestID(in key: [UInt8]) -> StreamID? { (try? stream(key))?.newestID }
+  package func newestID(in key: [UInt8]) -> StreamID? { (try? stream(key))?.records.last?.id }
 
-  /// Reads entries until `budget` is used up. A partial result is not an error, because the client
+  /// Executes an `XREAD`, without blocking. A partial result is not an error, because the client
   /// resumes from the last ID that it received.
   func execute(_ read: StreamRead, _ budget: inout Int) throws(CommandError) -> Reply {
-    var found: [Reply.Pair] = []
+    var (found, bytesMax) = ([Reply.Pair](), StreamRead.bodyBytesMax)
     for source in read.sources {
-      guard budget > 0 else { break }
-      guard let stream = try lookups.record(stream(source.key)) else { continue }
-      let limit = min(read.count ?? .max, entryLimit(for: budget))
-      let entries = stream.entries(from: source.position, limit: limit)
-      let replies = entries.replies(&budget)
-      if !replies.isEmpty { found.append(Reply.Pair(.bulk(source.key), .array(replies))) }
+      guard let stream = try lookups.record(stream(source.key)), budget > 0 else { continue }
+      let list: RecordList
+      switch source.position {
+      case .after(let id):
+        guard let first = id.next else { continue }
+        // Every stream gets a record, so that a long backlog in one does not starve the others.
+        list = RecordList(
+          stream, logUsage, in: first ... .max, limit: read.count ?? .max,
+          bytesMax: max(bytesMax, 1))
+      case .last: list = RecordList(stream, logUsage, in: .min ... .max, limit: 1, isReversed: true)
+      case .end, .undelivered: continue
+      }
+      guard list.count > 0 else { continue }
+      bytesMax -= list.bodyBytes
+      budget -= list.estimatedSize
+      found.append(Reply.Pair(.bulk(source.key), list.reply))
     }
     return found.isEmpty ? .nullArray : .pairs(found)
   }
@@ -108,20 +151,8 @@ extension Keyspace {
 extension StreamRead.Position {
   fileprivate func resolved(lastID: StreamID) -> Self {
     switch self {
-    case .after: self
+    case .after, .undelivered: self
     case .end, .last: .after(lastID)
-    }
-  }
-}
-
-extension EntryStream {
-  fileprivate func entries(from position: StreamRead.Position, limit: Int) -> [Entry] {
-    switch position {
-    case .after(let id):
-      guard let next = id.next else { return [] }
-      return entries(in: next ... .max, limit: limit, isReversed: false)
-    case .end: return []
-    case .last: return entries(in: .min ... .max, limit: 1, isReversed: true)
     }
   }
 }

@@ -81,16 +81,15 @@ extension StreamTrim {
   }
 }
 
-extension EntryStream {
-  /// Trims the stream and returns the number of entries removed.
-  mutating func trim(_ trim: StreamTrim) -> Int {
-    let excess =
-      switch trim.bound {
-      case .maxLength(let length): max(0, count - length)
-      case .minID(let id): count(before: id)
+extension RecordStream {
+  /// Trims the stream and returns the number of records removed.
+  @discardableResult
+  mutating func trim(_ options: StreamTrim, _ usage: inout LogUsage) -> Int {
+    trim(&usage, limit: options.limit ?? .max) { oldest, count, _ in
+      switch options.bound {
+      case .maxLength(let length): count > length
+      case .minID(let id): oldest < id
       }
-    let removed = min(excess, trim.limit ?? excess)
-    removeFirst(removed)
-    return removed
+    }
   }
 }

@@ -6,6 +6,8 @@ enum DispatchResult {
   case reply(Reply)
   /// The caller must execute the transaction.
   case exec(QueuedTransaction)
+  /// The caller must read the keyspace's version for `WatchList.confirm`.
+  case watch
   /// The caller must pass the request to `ClientService`.
   case serverRequest(ServerRequest)
   /// The caller must send the reply, if any, and close the connection.
@@ -34,7 +36,7 @@ enum ServerRequest {
 
 // Commands that operate on the state of the connection.
 extension ClientState {
-  /// Handles a request of any kind except `keyspace` and `blockingRead`.
+  /// Handles a request of any kind except `keyspace` and `poll`.
   mutating func dispatch(_ kind: RequestKind, _ arguments: [[UInt8]]) -> DispatchResult {
     do throws(CommandError) {
       switch kind {
@@ -48,7 +50,8 @@ extension ClientState {
       case .queue(let isWrite): return .reply(try queue(arguments, isWrite: isWrite))
       case .rejected(let error): throw error
       case .http: return .close(nil)
-      case .keyspace, .blockingRead:
+      case .transactionSession: return .reply(try queueSession(arguments))
+      case .keyspace, .poll:
         preconditionFailure("keyspace commands must be executed by the node")
       }
     } catch {
@@ -94,7 +97,16 @@ extension ClientState {
     case .exec: return exec()
     case .discard:
       guard transaction != nil else { return .reply(.error("ERR DISCARD without MULTI")) }
-      transaction = nil
+      (transaction, watches) = (nil, WatchList())
+      return .reply(.ok)
+    case .watch:
+      guard transaction == nil else {
+        return .reply(.error("ERR WATCH inside MULTI is not allowed"))
+      }
+      try watches.add(cursor.rest)
+      return .watch
+    case .unwatch:
+      watches = WatchList()
       return .reply(.ok)
     case .wait:
       let count = try cursor.nextInteger()
@@ -121,7 +133,7 @@ extension ClientState {
     var reply: Reply?
     do throws(CommandError) {
       if let command = ServerCommand(rawValue: arguments[0].lowercasedString) {
-        reply = try echo(command, arguments)
+        reply = command == .unwatch ? .ok : try echo(command, arguments)
       } else {
         _ = try Command(arguments)
       }
@@ -139,15 +151,30 @@ extension ClientState {
     return .simple("QUEUED")
   }
 
+  private mutating func queueSession(_ arguments: [[UInt8]]) throws(CommandError) -> Reply {
+    guard transaction?.options.session == nil else {
+      throw CommandError("ERR a transaction can have only one RAFT SESSION")
+    }
+    var cursor = Arguments(arguments, from: 2)
+    let request = try RequestNumber(&cursor)
+    transaction?.setSession(request)
+    transaction?.add(arguments, isWrite: false, reply: .ok)
+    return .simple("QUEUED")
+  }
+
   private mutating func exec() -> DispatchResult {
-    guard let transaction = transaction.take() else {
+    guard var transaction = transaction.take() else {
       return .reply(.error("ERR EXEC without MULTI"))
     }
+    let watches = exchange(&watches, with: WatchList())
     guard !transaction.isAborted else {
       return .reply(
         .error("EXECABORT Transaction discarded because of previous errors."))
     }
-    return transaction.commands.isEmpty ? .reply(transaction.mergeReplies([])) : .exec(transaction)
+    guard !watches.hasFailure else { return .reply(.nullArray) }
+    if !watches.confirmed.isEmpty { transaction.setWatches(watches.confirmed) }
+    return transaction.commands.isEmpty && transaction.options.isEmpty
+      ? .reply(transaction.mergeReplies([])) : .exec(transaction)
   }
 
   // MARK: Handshake and authentication

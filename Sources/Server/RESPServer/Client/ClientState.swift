@@ -20,6 +20,7 @@ struct ClientState: ~Copyable {
   /// Whether reads use this node's possibly stale state and skip ReadIndex. Set by `READONLY`.
   var readsLocally = false
   var transaction: QueuedTransaction?
+  var watches = WatchList()
   var replyMode = ReplyMode.all
 
   var isAuthenticated: Bool { user != nil }
@@ -54,8 +55,10 @@ struct ClientState: ~Copyable {
   enum RequestKind {
     /// A keyspace command, which the node executes.
     case keyspace(isWrite: Bool)
-    /// An `XREAD` with the `BLOCK` option.
-    case blockingRead(StreamRead)
+    /// A command for `StreamPoll`.
+    case poll(Command)
+    /// `RAFT SESSION <session> <number>` in a transaction.
+    case transactionSession
     /// A command to add to the open transaction.
     case queue(isWrite: Bool)
     case server(ServerCommand)
@@ -76,18 +79,21 @@ struct ClientState: ~Copyable {
           _ = try Command(arguments)
           return .keyspace(isWrite: true)
         }
+        if SessionRequest.matches(arguments), isAuthenticated, arguments.count == 4 {
+          return .transactionSession
+        }
         if let command = ServerCommand(rawValue: name) { return try classify(command, arguments) }
         if name == "post" || name == "host:" { return .http }
         throw .unknown(arguments)
       }
       guard keyCommand.allows(arguments.count) else { throw .arity(arguments[0].lowercasedString) }
       guard isAuthenticated else { throw .notAuthenticated }
-      if transaction != nil { return .queue(isWrite: keyCommand.isWrite) }
-      switch try Command(keyCommand, arguments) {
-      case .read(.streamRead(let read)) where read.blockMilliseconds != nil:
-        return .blockingRead(read)
+      if transaction != nil { return .queue(isWrite: keyCommand.isWrite(arguments)) }
+      let command = try Command(keyCommand, arguments)
+      switch command {
+      case .read(.streamRead(let read)) where read.blockMilliseconds != nil: return .poll(command)
       case .read: return .keyspace(isWrite: false)
-      case .write: return .keyspace(isWrite: true)
+      case .write(let write): return write.isPoll ? .poll(command) : .keyspace(isWrite: true)
       }
     } catch {
       return .rejected(error)
@@ -105,7 +111,7 @@ struct ClientState: ~Copyable {
     }
     guard isAuthenticated || command.isAllowedBeforeAuth else { throw .notAuthenticated }
     if transaction == nil || command.isTransactionControl { return .server(command) }
-    guard command == .ping || command == .echo else {
+    guard [.ping, .echo, .unwatch].contains(command) else {
       throw CommandError("ERR Command not allowed inside a transaction")
     }
     return .queue(isWrite: false)

@@ -10,6 +10,7 @@ struct QueuedTransaction {
   private(set) var commands: [[[UInt8]]] = []
   /// The replies computed at queue time, with their positions in the transaction.
   private var precomputedReplies: [(position: Int, reply: Reply)] = []
+  private(set) var options = ExecOptions()
   private(set) var isWrite = false
   private(set) var memoryBytes = 0
   private(set) var argumentCount = 0
@@ -27,6 +28,16 @@ struct QueuedTransaction {
     memoryBytes += command.memoryBytes
     argumentCount += command.count
     if isWrite { self.isWrite = true }
+  }
+
+  /// Makes a session cover the transaction. Every replica must then record its reply.
+  mutating func setSession(_ request: RequestNumber) {
+    (options.session, isWrite) = (request, true)
+  }
+
+  mutating func setWatches(_ watches: [Watch]) {
+    options.watches = watches
+    memoryBytes += options.bytes
   }
 
   /// Drops the queued commands and marks the transaction as aborted.

@@ -31,16 +31,13 @@ enum CommandTable {
     guard let signature = named(request[0].lowercasedString), signature.allows(request.count) else {
       throw CommandError("ERR Invalid command specified")
     }
-    var positions = signature.keyPositions(request.count)
-    if request[0].matchesKeyword("XREAD"), case .read(.streamRead(let read)) = try Command(request)
-    {
-      let first = request.count - 2 * read.sources.count
-      positions = Array(first..<first + read.sources.count)
-    }
-    guard !positions.isEmpty else {
+    var keys = signature.keyPositions(request.count).map { request[$0] }
+    // The positions of some commands' keys depend on their options or subcommands.
+    if keys.isEmpty, KeyCommand.named(request[0]) != nil { keys = try Command(request).keys }
+    guard !keys.isEmpty else {
       throw CommandError("ERR The command has no key arguments")
     }
-    return .array(positions.map { .bulk(request[$0]) })
+    return .array(keys.map(Reply.bulk))
   }
 }
 

@@ -6,7 +6,7 @@ enum ServerCommand: String, CaseIterable {
   case ping, echo, hello, auth, select, quit, reset
   case sentinel, role, subscribe, psubscribe, unsubscribe, punsubscribe
   case client, command, config, info
-  case multi, exec, discard
+  case multi, exec, discard, watch, unwatch
   case wait, readonly, readwrite, raft
 
   /// The maximum number of arguments, including the command name. Server commands are handled on
@@ -19,7 +19,7 @@ enum ServerCommand: String, CaseIterable {
 
   /// Whether the command runs immediately, instead of being queued, while a transaction is open.
   var isTransactionControl: Bool {
-    [.multi, .exec, .discard, .quit, .reset].contains(self)
+    [.multi, .exec, .discard, .watch, .quit, .reset].contains(self)
   }
 
   private static let signatures = Dictionary(
@@ -44,7 +44,8 @@ enum ServerCommand: String, CaseIterable {
     case .unsubscribe, .punsubscribe: (-1, "pubsub noscript loading stale")
     case .client, .config, .raft: (-2, "noscript loading stale")
     case .command, .info: (-1, "loading stale")
-    case .multi, .exec, .discard: (1, "noscript loading stale fast")
+    case .watch: (-2, "noscript loading stale fast")
+    case .multi, .exec, .discard, .unwatch: (1, "noscript loading stale fast")
     case .wait: (3, "noscript")
     case .readonly, .readwrite: (1, "loading stale fast")
     }
@@ -63,8 +64,6 @@ extension CommandError {
   static let notAuthenticated = CommandError("NOAUTH Authentication required.")
 
   static func unknown(_ subcommand: [UInt8], of command: ServerCommand) -> CommandError {
-    let name = String(decoding: subcommand.prefix(128), as: UTF8.self)
-    return CommandError(
-      "ERR unknown subcommand '\(name)'. Try \(command.rawValue.uppercased()) HELP.")
+    .unknownSubcommand(subcommand, of: command.rawValue.uppercased())
   }
 }

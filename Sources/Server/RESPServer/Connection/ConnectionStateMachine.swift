@@ -1,3 +1,4 @@
+import LogFormat
 import NIOCore
 import RESPCodec
 import RESPKeyspace
@@ -31,8 +32,12 @@ struct ConnectionStateMachine: ~Copyable {
     case execute(RequestBatch, QueuedTransaction?, Ticket)
     /// Evaluate the remaining replies of a transaction that has already been applied.
     case evaluateReplies([PendingReply], Ticket)
-    /// Start an `XREAD BLOCK`.
-    case blockingRead(StreamRead, Ticket)
+    /// Start a `StreamPoll`.
+    case poll(StreamPoll.Request, Ticket)
+    /// Read the keyspace's version, and pass it to `confirmWatch`.
+    case watch(Ticket)
+    /// Load the next part of the reply, and pass it to `addPart`.
+    case loadPart(StreamedReply)
     /// Execute a server request asynchronously.
     case serverRequest(ServerRequest, Ticket)
     /// Execute the subcommand and pass its reply to `enqueue` before calling `next` again.
@@ -76,6 +81,9 @@ struct ConnectionStateMachine: ~Copyable {
   /// The requests that were split off the batch in flight. They come after `remainder`.
   private var postponed: RequestBatch?
   private var state = State.idle
+  private var isLoadingPart = false
+  /// Whether the operation in flight evaluates the remainder of an earlier one.
+  private var isEvaluatingReplies = false
   private var lastTicketNumber: UInt64 = 0
   /// The memory used by the in-flight operation or its remainder, in bytes.
   private var operationBytes = 0
@@ -125,9 +133,14 @@ struct ConnectionStateMachine: ~Copyable {
       ? nil
       : inbox.memoryBytes + outbox.memoryBytes + operationBytes
         + (postponed?.allocatedBytes ?? 0) + (client.transaction?.allocatedBytes ?? 0)
+        + client.watches.memoryBytes
   }
 
   var unparsedBytes: Int { inbox.unparsedBytes }
+  /// Whether any reply of a finished operation has not been handed to the caller.
+  var hasUnsentReplies: Bool { !outbox.isBacklogEmpty || remainder != nil || isEvaluatingReplies }
+  /// Whether reading has paused because of the requests that wait to be processed.
+  var isInputFull: Bool { inbox.unparsedBytes >= Self.unparsedBytesMax }
   var isClosed: Bool { if case .closed = state { true } else { false } }
 
   /// Returns whether to read more input, given whether the channel can accept more replies.
@@ -167,7 +180,7 @@ struct ConnectionStateMachine: ~Copyable {
     -> Bool
   {
     guard isInFlight(number) else { return false }
-    state = .idle
+    (state, isEvaluatingReplies) = (.idle, false)
     self.remainder = remainder
     operationBytes = remainder?.memoryBytes ?? 0
     for reply in replies { enqueue(reply) }
@@ -177,6 +190,15 @@ struct ConnectionStateMachine: ~Copyable {
   mutating func finish(_ number: UInt64, _ reply: Reply) -> Bool {
     finish(number, [OutboundReply(reply, client.version)])
   }
+
+  /// Queues the result of `loadPart`.
+  mutating func addPart(_ part: OutboundReply, isLast: Bool) {
+    guard exchange(&isLoadingPart, with: false), !isClosed else { return }
+    outbox.addPart(part, isLast: isLast)
+  }
+
+  /// Activates the keys of the `WATCH` in flight.
+  mutating func confirmWatch(at version: LogIndex) { client.watches.confirm(at: version) }
 
   /// Takes back the last requests of the batch in flight, to be executed after its replies.
   mutating func postpone(_ batch: RequestBatch) { postponed = batch }
@@ -214,6 +236,10 @@ struct ConnectionStateMachine: ~Copyable {
     while true {
       let canSend = isWritable && sentBytes < Self.bytesPerTurnMax
       if canSend, let chunk = outbox.nextChunk(allowPartial: false, encoder) { return send(chunk) }
+      if canSend, !isLoadingPart, let reply = outbox.awaitedReply {
+        isLoadingPart = true
+        return .loadPart(reply)
+      }
       let canAcceptReply = canSend && outbox.isBacklogEmpty
       if canAcceptReply, !needsInput, dispatchCount < Self.dispatchesPerTurnMax, case .idle = state
       {
@@ -251,6 +277,7 @@ struct ConnectionStateMachine: ~Copyable {
     switch remainder.take() {
     case .requests(let batch): return startBatch(batch)
     case .replies(let pending, let bytes):
+      isEvaluatingReplies = true
       return .evaluateReplies(pending, beginOperation(bytes: bytes))
     case nil: break
     }
@@ -261,6 +288,13 @@ struct ConnectionStateMachine: ~Copyable {
         let kind = client.classify(arguments)
         if case .keyspace(let isWrite) = kind, batch.hasCapacity(for: arguments) {
           batch.add(arguments, isWrite: isWrite)
+          continue
+        }
+        // A poll gains nothing from its own attempt if it can share an entry with earlier writes.
+        if case .poll(let command) = kind, batch.isWrite, !command.blocks,
+          batch.hasCapacity(for: arguments)
+        {
+          batch.add(arguments, isWrite: true)
           continue
         }
         if batch.isEmpty { return dispatch(kind, arguments) }
@@ -292,7 +326,7 @@ struct ConnectionStateMachine: ~Copyable {
   private mutating func dispatch(_ kind: ClientState.RequestKind, _ arguments: [[UInt8]]) -> Action?
   {
     requestCount += 1
-    if case .blockingRead(let read) = kind { return startBlockingRead(read, arguments) }
+    if case .poll(let command) = kind { return startPoll(command, arguments) }
     let wasAuthenticated = client.isAuthenticated
     let result = client.dispatch(kind, arguments)
     if client.isAuthenticated != wasAuthenticated { updateLimits() }
@@ -302,6 +336,7 @@ struct ConnectionStateMachine: ~Copyable {
       var batch = RequestBatch()
       batch.add(transaction)
       return startBatch(batch, transaction)
+    case .watch: return .watch(beginOperation(bytes: 0))
     case .serverRequest(.clients(let subcommand)):
       // The subcommand may visit every connection, so it ends the turn.
       dispatchCount = Self.dispatchesPerTurnMax
@@ -314,14 +349,13 @@ struct ConnectionStateMachine: ~Copyable {
     return nil
   }
 
-  /// Starts an `XREAD BLOCK`.
-  private mutating func startBlockingRead(_ read: StreamRead, _ arguments: [[UInt8]]) -> Action {
-    guard !isClosing else {
-      // A closing connection must not block, so execute the command as an ordinary read.
-      var batch = RequestBatch()
-      batch.add(arguments, isWrite: false)
-      return startBatch(batch)
-    }
-    return .blockingRead(read, beginOperation(bytes: read.memoryBytes))
+  private mutating func startPoll(_ command: Command, _ arguments: [[UInt8]]) -> Action {
+    var batch = RequestBatch()
+    batch.add(arguments, isWrite: command.isWrite)
+    // A closing connection must not block, so execute the command like any other.
+    guard !isClosing || !command.blocks else { return startBatch(batch) }
+    let request = StreamPoll.Request(command: command, batch: batch)
+    let bytes = batch.allocatedBytes + (command.blockingRead?.memoryBytes ?? 0)
+    return .poll(request, beginOperation(bytes: bytes))
   }
 }

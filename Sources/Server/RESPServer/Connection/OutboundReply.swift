@@ -11,6 +11,8 @@ enum OutboundReply: Sendable {
   case small(Reply, ProtocolVersion)
   /// The unsent bytes of a large reply that is already encoded.
   case large(Bytes)
+  /// A reply with stream records that have yet to be read from the log.
+  case streamed(StreamedReply)
 
   private static let smallBytesMax = 16 << 10
   /// The maximum size of a bulk string reply, in bytes. It equals `Keyspace.stringBytesMax`.
@@ -31,10 +33,18 @@ enum OutboundReply: Sendable {
     let size = reply.estimatedSize
     let typeLimit = if case .bulk = reply { Self.valueBytesMax } else { Self.aggregateBytesMax }
     let limit = min(typeLimit, bytesMax - Self.smallBytesMax)
+    var hasRecords = false
+    reply.forEachDeferred { _ in hasRecords = true }
     if size <= Self.smallBytesMax {
-      self = .small(reply, version)
+      self =
+        hasRecords
+        ? .streamed(StreamedReply(reply, version, estimatedSize: size)) : .small(reply, version)
     } else if size <= limit + Self.smallBytesMax {
       guard reserve(size) else { return nil }
+      guard !hasRecords else {
+        self = .streamed(StreamedReply(reply, version, estimatedSize: size))
+        return
+      }
       var writer = ByteWriter(capacity: size)
       reply.encode(to: &writer, version)
       self = .large(writer.finish())
@@ -46,11 +56,12 @@ enum OutboundReply: Sendable {
     }
   }
 
-  /// The approximate encoded size in bytes.
+  /// The approximate memory in bytes.
   var estimatedSize: Int {
     switch self {
     case .small(let reply, _): reply.estimatedSize
     case .large(let bytes): bytes.count
+    case .streamed(let reply): reply.estimatedSize
     }
   }
 }

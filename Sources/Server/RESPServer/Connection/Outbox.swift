@@ -5,7 +5,8 @@ import NIOCore
 /// The replies that have not yet been written to a client's channel.
 ///
 /// Replies leave in order. Small replies are coalesced into one chunk, and a large reply is split
-/// across consecutive chunks.
+/// across consecutive chunks. A streamed reply holds back the replies after it until its last part
+/// has been added.
 struct Outbox {
   /// The replies that did not fit into the current chunk.
   private var backlog = Deque<OutboundReply>()
@@ -30,11 +31,25 @@ struct Outbox {
     backlog.append(outbound)
   }
 
+  /// The reply whose next part must be loaded before anything else can be encoded.
+  var awaitedReply: StreamedReply? {
+    if case .streamed(let reply)? = backlog.first { reply } else { nil }
+  }
+
+  /// Adds the next part of `awaitedReply`.
+  mutating func addPart(_ part: OutboundReply, isLast: Bool) {
+    if isLast { backlogBytes -= backlog.removeFirst().estimatedSize }
+    backlogBytes += part.estimatedSize
+    backlog.prepend(part)
+  }
+
   /// Returns the next chunk to send, or `nil` if none is ready.
   ///
   /// A chunk that is not yet full is returned only if `allowPartial` is `true`.
   mutating func nextChunk(allowPartial: Bool, _ encoder: ReplyEncoder) -> ByteBuffer? {
-    while chunk.readableBytes < Self.chunkBytes, let outbound = backlog.popFirst() {
+    while chunk.readableBytes < Self.chunkBytes, awaitedReply == nil,
+      let outbound = backlog.popFirst()
+    {
       backlogBytes -= outbound.estimatedSize
       encode(outbound, encoder)
     }
@@ -48,6 +63,9 @@ struct Outbox {
   private mutating func encode(_ outbound: OutboundReply, _ encoder: ReplyEncoder) {
     switch outbound {
     case .small(let reply, let version): encoder.encode(reply, version, to: &chunk)
+    case .streamed(let reply):
+      backlog.prepend(outbound)
+      backlogBytes += reply.estimatedSize
     case .large(let bytes):
       // Fill the chunk exactly, because the capacity of a `ByteBuffer` is a power of two.
       let count = min(bytes.count, Self.chunkBytes - chunk.readableBytes)

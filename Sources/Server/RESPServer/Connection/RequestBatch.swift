@@ -10,10 +10,12 @@ struct RequestBatch {
   private(set) var isWrite = false
   private(set) var memoryBytes = 0
   private var argumentCount = 0
+  private var deliveryBytes = 0
 
   // These limits keep one batch from delaying other clients.
   private static let bytesMax = 256 << 10
   private static let countMax = 1024
+  private static let deliveryBytesMax = 4 << 20
 
   init() {}
 
@@ -24,7 +26,9 @@ struct RequestBatch {
     for request in self.requests {
       switch request {
       case .command(let arguments): count(arguments)
-      case .exec(let commands): for arguments in commands { count(arguments) }
+      case .exec(let commands, let options):
+        for arguments in commands { count(arguments) }
+        memoryBytes += options.bytes
       }
     }
   }
@@ -32,18 +36,33 @@ struct RequestBatch {
   private mutating func count(_ arguments: [[UInt8]]) {
     memoryBytes += arguments.memoryBytes
     argumentCount += arguments.count
+    deliveryBytes += Self.deliveryBytes(of: arguments)
+  }
+
+  /// Returns the memory that a command's deliveries to a consumer group can add to the keyspace.
+  private static func deliveryBytes(of arguments: [[UInt8]]) -> Int {
+    guard arguments.count >= 7,
+      case let name = arguments[SessionRequest.matches(arguments) ? 4 : 0],
+      name.matchesKeyword("XREADGROUP")
+    else { return 0 }
+    return switch try? Command(arguments) {
+    case .write(.readGroup(let read))?, .write(.session(.perform(.readGroup(let read), _)))?:
+      read.growthBytesMax
+    default: 0
+    }
   }
 
   var isEmpty: Bool { requests.isEmpty }
   /// `memoryBytes` and the allocation of each argument, which dominates if the arguments are short.
   var allocatedBytes: Int { memoryBytes + 40 * argumentCount }
   /// An upper bound on what the batch adds to `Keyspace.usedBytes`. No command stores more than its
-  /// arguments and, per argument, 128 bytes of overhead.
-  var growthBytesMax: Int { memoryBytes + 112 * argumentCount }
+  /// arguments, 128 bytes of overhead per argument, and its deliveries.
+  var growthBytesMax: Int { memoryBytes + 112 * argumentCount + deliveryBytes }
 
   func hasCapacity(for arguments: [[UInt8]]) -> Bool {
     isEmpty
-      || (requests.count < Self.countMax && memoryBytes + arguments.memoryBytes <= Self.bytesMax)
+      || (requests.count < Self.countMax && memoryBytes + arguments.memoryBytes <= Self.bytesMax
+        && deliveryBytes < Self.deliveryBytesMax)
   }
 
   mutating func add(_ arguments: [[UInt8]], isWrite: Bool) {
@@ -55,7 +74,8 @@ struct RequestBatch {
   mutating func add(_ transaction: QueuedTransaction) {
     memoryBytes += transaction.memoryBytes
     argumentCount += transaction.argumentCount
-    requests.append(.exec(transaction.commands))
+    deliveryBytes += transaction.commands.reduce(0) { $0 + Self.deliveryBytes(of: $1) }
+    requests.append(.exec(transaction.commands, transaction.options))
     if transaction.isWrite { isWrite = true }
   }
 

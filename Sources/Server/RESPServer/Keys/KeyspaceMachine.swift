@@ -8,7 +8,7 @@ import Synchronization
 ///
 /// Blocked stream readers are woken only between transactions, so they never see a partially
 /// applied transaction.
-package struct KeyspaceMachine: StateMachine {
+package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
   /// The result of applying a transaction.
   package struct Output: Sendable {
     /// The log index of the transaction.
@@ -21,28 +21,39 @@ package struct KeyspaceMachine: StateMachine {
   let blockedReaders = BlockedReaders()
   let usage: KeyspaceUsage
 
-  package init(replyBytesMax: Int = PendingReply.bytesMax, usage: KeyspaceUsage = KeyspaceUsage()) {
-    keyspace = Keyspace(replyBytesMax: replyBytesMax)
+  package init(
+    replyBytesMax: Int = PendingReply.bytesMax, usage: KeyspaceUsage = KeyspaceUsage(),
+    extentBytes: Int = Keyspace.defaultExtentBytes
+  ) {
+    keyspace = Keyspace(replyBytesMax: replyBytesMax, extentBytes: extentBytes)
     self.usage = usage
   }
 
-  /// Applies the transaction in `payload`.
+  /// The oldest entry that may hold a live stream record.
+  package var firstRetainedIndex: LogIndex? { keyspace.logUsage.firstIndex }
+  package var snapshotBytesEstimate: Int { keyspace.snapshotBytesEstimate }
+
+  /// Applies the transaction or relocation in `payload`. Any other payload has no effect.
   ///
-  /// - Throws: `FormatError` if the transaction is malformed or needs a newer raftlog version.
-  ///   Skipping the entry would make this node diverge from the others.
+  /// - Throws: `FormatError` if the entry is malformed or needs a newer raftlog version. Skipping
+  ///   the entry would make this node diverge from the others.
   package mutating func apply(_ payload: Bytes, context: CommandContext) throws(FormatError)
     -> Output
   {
-    // An entry that is not a transaction, such as a line of text, does not affect the keyspace.
-    guard let transaction = try CommittedTransaction(decoding: payload.span) else {
-      return Output(index: context.index, replies: [])
+    var output = Output(index: context.index, replies: [])
+    if !blockedReaders.isEmpty { keyspace.changedStreams = StreamChanges() }
+    if let transaction = try CommittedTransaction(decoding: payload.span) {
+      output.replies = keyspace.apply(
+        consume transaction, at: context.index, isAwaited: context.needsOutput)
+    } else if let relocation = try CommittedRelocation(decoding: payload.span) {
+      keyspace.apply(relocation, at: context.index)
     }
-    let streams = blockedReaders.isEmpty ? [] : transaction.appendedStreams
-    let replies = keyspace.apply(consume transaction, isAwaited: context.needsOutput)
-    usage.publish(keyspace.usedBytes)
-    // Wake readers now, because the next transaction may trim the new entries.
-    blockedReaders.retryReads(for: streams, in: keyspace)
-    return Output(index: context.index, replies: replies)
+    usage.publish(keyspace)
+    // Wake readers now, because the next transaction may trim the new records.
+    if let changes = keyspace.changedStreams.take() {
+      blockedReaders.wake(after: changes, in: keyspace)
+    }
+    return output
   }
 
   package func snapshot() -> StateCapture {
@@ -56,10 +67,14 @@ package struct KeyspaceMachine: StateMachine {
   package mutating func restore(from state: inout StateReader) throws {
     // Free the old state first, so that the node does not need memory for both. If this method
     // throws, the node discards the state machine.
-    keyspace.reset()
-    while let record = try state.readRecord() { try keyspace.restoreRecord(record.span) }
-    usage.publish(keyspace.usedBytes)
-    blockedReaders.retryAllReads(in: keyspace)
+    keyspace = keyspace.makeEmpty()
+    var decoder = KeyspaceDecoder(into: keyspace)
+    while let record = try state.readRecord() { try decoder.add(record.span) }
+    keyspace = try decoder.finish()
+    usage.publish(keyspace)
+    var changes = StreamChanges()
+    changes.includesAll = true
+    blockedReaders.wake(after: changes, in: keyspace)
   }
 }
 
@@ -67,12 +82,12 @@ extension ReplicatedStateMachine<KeyspaceMachine> {
   /// Creates a node with an empty keyspace.
   package convenience init(
     configuration: NodeConfiguration, replyBytesMax: Int = PendingReply.bytesMax,
-    usage: KeyspaceUsage = KeyspaceUsage()
+    usage: KeyspaceUsage = KeyspaceUsage(), extentBytes: Int = Keyspace.defaultExtentBytes
   ) {
     // The keyspace copies the bytes that it keeps, and caches replies in its own client sessions.
     let codec = LogCodec<Bytes>(encode: { $0 }, decodeInPlace: { $0 })
     self.init(
-      KeyspaceMachine(replyBytesMax: replyBytesMax, usage: usage),
+      KeyspaceMachine(replyBytesMax: replyBytesMax, usage: usage, extentBytes: extentBytes),
       codec: CommandCodec(command: codec, output: nil), configuration: configuration)
   }
 }

@@ -21,11 +21,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// The blocking command that the client is waiting on.
   private enum BlockedState {
     case none
-    /// `XREAD BLOCK`. The timer is `nil` until `startBlockTimeout(_:)` starts it. If the timeout is
-    /// zero, the command waits indefinitely and has no timer.
-    case streamRead(
-      ConnectionStateMachine.Ticket, BlockedReader, timeoutMilliseconds: Int64,
-      Scheduled<Void>? = nil)
+    case poll(StreamPoll)
     /// `WAIT`, with the task that polls the replication progress.
     case replication(Task<Void, Never>)
   }
@@ -58,8 +54,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var drainTimer: Scheduled<Void>?
   /// The log index of this client's latest write, for `WAIT`.
   private var lastWriteIndex: LogIndex = 0
-  /// The time at which the current `XREAD BLOCK` was registered, or `nil` until then.
-  private var blockedSince: Duration?
+  /// Keeps the records of the unsent replies in the log.
+  private var pin: LogPin?
+  /// The next part of a long reply, while it waits for the client to read the earlier parts.
+  private var pausedReply: StreamedReply?
   private let connectedAt: Duration
   private var lastReadAt: Duration
 
@@ -78,6 +76,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private static let slowClientTimeout = TimeAmount.seconds(60)
   /// How long to wait for the client to close the connection after the server half-closes it.
   private static let lingerTimeout = TimeAmount.seconds(2)
+  /// The size of the write buffer above which the next part of a reply is not loaded yet.
+  private static let streamedBytesMax = 1 << 20
   /// The number of bytes that may be written before the write buffer is sampled again.
   private static let sampleIntervalBytes = 4 << 10
 
@@ -111,6 +111,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     writeStallTimer?.cancel()
     drainTimer?.cancel()
     connection.channelClosed()
+    pin.take()?.release()
+    pausedReply = nil
     _ = service.clients.charge(-chargedBytes, clientTotal: 0)
     chargedBytes = 0
     service.clients.unregister(self)
@@ -124,6 +126,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   func channelReadComplete(context: ChannelHandlerContext) {
     lastReadAt = service.host.now
+    if connection.isInputFull { resumeReply() }
     process()
   }
 
@@ -149,6 +152,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private func checkWriteProgress(previousBytes: Int) {
     let currentBytes = writeBufferBytes
     guard currentBytes < previousBytes else { return disconnect("client is not reading replies") }
+    writeStallTimer?.cancel()
     writeStallTimer = context?.eventLoop.scheduleTask(in: Self.slowClientTimeout) { [self] in
       checkWriteProgress(previousBytes: currentBytes)
     }
@@ -181,6 +185,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     connection.beginTurn()
     while executeNextAction() {}
     isProcessing = false
+    if pin != nil, !connection.hasUnsentReplies { pin.take()?.release() }
     updateMemoryUsage()
     if isReadPending, connection.shouldRead(isWritable: isWritable) {
       isReadPending = false
@@ -197,7 +202,13 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       ClientOperation(work, for: self, ticket, transaction, service).start()
     case .evaluateReplies(let pending, let ticket):
       ClientOperation(.evaluateReplies(pending), for: self, ticket, nil, service).start()
-    case .blockingRead(let read, let ticket): startBlockingRead(read, ticket)
+    case .poll(let request, let ticket):
+      guard let context else { return false }
+      let poll = StreamPoll(request, ticket, for: self, service, on: context.eventLoop)
+      blockedState = .poll(poll)
+      poll.start()
+    case .watch(let ticket): ClientOperation(.watch, for: self, ticket, nil, service).start()
+    case .loadPart(let reply): loadPartIfWanted(of: reply)
     case .serverRequest(let request, let ticket): startServerRequest(request, ticket)
     case .clientSubcommand(let subcommand):
       connection.enqueue(service.execute(subcommand, from: self))
@@ -234,12 +245,20 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   /// Delivers the result of an operation. Ignores the result if `ticket` is no longer in flight.
   func finish(_ ticket: ConnectionStateMachine.Ticket, _ output: ClientOperation.Output) {
+    if case .poll(let poll) = blockedState, isWaiting(for: ticket), poll.retries(after: output) {
+      return
+    }
     guard connection.finish(ticket.number, output.replies, remainder: output.remainder) else {
       _ = service.clients.charge(-output.reservedBytes, clientTotal: 0)
       return
     }
     chargedBytes += output.reservedBytes
     if output.index > 0 { lastWriteIndex = output.index }
+    if let version = output.watchVersion { connection.confirmWatch(at: version) }
+    // This runs before the node learns of any later entry, so the records are still in the log.
+    if output.pinIndex < .max {
+      exchange(&pin, with: service.log.preparedRuntime.pinEntries(from: output.pinIndex))?.release()
+    }
     // Cancel the drain timer, because the client has made progress: the operation that just
     // finished could not have started unless the channel had room for more replies.
     drainTimer?.cancel()
@@ -252,7 +271,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     resumeProcessing()
   }
 
-  private func finish(_ ticket: ConnectionStateMachine.Ticket, _ reply: Reply) {
+  func finish(_ ticket: ConnectionStateMachine.Ticket, _ reply: Reply) {
     if connection.finish(ticket.number, reply) { resumeProcessing() }
   }
 
@@ -261,41 +280,50 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     process()
   }
 
+  func makeReplyBuilder(_ ticket: ConnectionStateMachine.Ticket) -> ReplyBuilder {
+    ReplyBuilder(service.clients, ticket.version, nil, clientBytes: chargedBytes)
+  }
+
+  // MARK: Streamed replies
+
+  /// Loads the next part of a reply, or waits until the client has read the earlier parts. It does
+  /// not wait for a client that is itself waiting to send more of a long pipeline.
+  private func loadPartIfWanted(of reply: StreamedReply) {
+    guard reply.hasStarted, !connection.isInputFull, writeBufferBytes > Self.streamedBytesMax,
+      let context
+    else { return loadPart(of: reply) }
+    pausedReply = reply
+    checkWriteProgress(previousBytes: .max)
+    context.writeAndFlush(wrapOutboundOut(ByteBuffer())).whenComplete { [self] _ in resumeReply() }
+  }
+
+  private func resumeReply() {
+    guard let reply = pausedReply.take() else { return }
+    if isWritable { writeStallTimer.take()?.cancel() }
+    loadPart(of: reply)
+  }
+
+  private func loadPart(of reply: StreamedReply) {
+    reply.nextPart(using: service.keyspaceServices.loader) { [self] result in
+      switch result {
+      case .success(let part): connection.addPart(.large(part), isLast: reply.isComplete)
+      case .failure(let error) where !reply.hasStarted:
+        let text = "IOERR cannot read a stream record: \(error.message). Any writes were applied"
+        connection.addPart(.small(.error(text), .resp2), isLast: true)
+      // The protocol has no way to end a reply early.
+      case .failure(let error): return disconnect("cannot read a stream record: \(error.message)")
+      }
+      process()
+    }
+  }
+
   // MARK: Blocking commands
 
-  private func startBlockingRead(_ read: StreamRead, _ ticket: ConnectionStateMachine.Ticket) {
-    let host = service.host
-    let empty = ReplyBuilder(service.clients, ticket.version, nil, clientBytes: chargedBytes)
-    let reader = BlockedReader { reply in
-      var builder = empty
-      if !builder.add(reply) { _ = builder.add(.noReplyMemory) }
-      host.execute { [self, output = builder.output] in finish(ticket, output) }
-    }
-    blockedState = .streamRead(ticket, reader, timeoutMilliseconds: read.blockMilliseconds ?? 0)
-    ClientOperation(.blockingRead(read, reader), for: self, ticket, nil, service).start()
-  }
-
-  /// Starts the `XREAD BLOCK` timeout once the reader is registered.
-  ///
-  /// An earlier start would let the timeout send a null reply before the streams had been checked.
-  func startBlockTimeout(_ ticket: ConnectionStateMachine.Ticket) {
-    guard isWaiting(for: ticket), case .streamRead(_, let reader, let timeout, _) = blockedState
-    else { return }
-    blockedSince = service.host.now
-    service.watchBlockedReaders()
-    guard timeout > 0 else { return }
-    let timer = context?.eventLoop.scheduleTask(in: .milliseconds(timeout)) { [self] in
-      finish(ticket, .nullArray)
-    }
-    blockedState = .streamRead(ticket, reader, timeoutMilliseconds: timeout, timer)
-  }
-
-  /// Ends a pending `XREAD BLOCK` with an error if it has waited too long for the end of an outage.
+  /// Ends a blocked read with an error if it has waited too long for the end of an outage.
   func releaseBlockedRead(in outage: Outage) {
-    guard case .streamRead(let ticket, _, _, _) = blockedState, let blockedSince,
-      blockedSince <= outage.cutoff
+    guard case .poll(let poll) = blockedState, let since = poll.blockedSince, since <= outage.cutoff
     else { return }
-    finish(ticket, outage.error.reply)
+    poll.end(with: outage.error.reply)
   }
 
   private func startServerRequest(_ request: ServerRequest, _ ticket: ConnectionStateMachine.Ticket)
@@ -322,27 +350,26 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     switch blockedState {
     case .none: return
     case .replication(let task): task.cancel()
-    case .streamRead(_, let reader, _, let timer):
-      reader.cancel()
-      blockedSince = nil
-      timer?.cancel()
+    case .poll(let poll): poll.cancel()
     }
     blockedState = .none
   }
 
   // MARK: CLIENT and INFO support
 
-  var isBlockedOnStreams: Bool { if case .streamRead = blockedState { true } else { false } }
+  var isBlockedOnStreams: Bool {
+    if case .poll(let poll) = blockedState { poll.isBlocking } else { false }
+  }
   /// The number of requests processed on this connection.
   var requestCount: UInt64 { connection.requestCount }
 
-  /// Ends a pending `XREAD BLOCK` with an error or as if it had timed out.
+  /// Ends a blocked read with an error or as if it had timed out.
   ///
   /// - Returns: `false` if the client was not blocked on streams.
   func unblock(withError: Bool) -> Bool {
-    guard case .streamRead(let ticket, _, _, _) = blockedState else { return false }
+    guard case .poll(let poll) = blockedState, poll.isBlocking else { return false }
     let error = Reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
-    finish(ticket, withError ? error : .nullArray)
+    poll.end(with: withError ? error : .nullArray)
     return true
   }
 

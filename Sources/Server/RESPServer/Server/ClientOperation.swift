@@ -22,15 +22,17 @@ final class ClientOperation: @unchecked Sendable {
     case read(RequestBatch)
     /// Evaluates the remaining replies of a transaction that has already been applied.
     case evaluateReplies([PendingReply])
-    /// Executes an `XREAD BLOCK`, and registers the reader if no entries are available.
-    case blockingRead(StreamRead, BlockedReader)
+    /// Executes a poll as a read. If it blocks and finds no records, registers the reader.
+    case poll(StreamPoll.Request, BlockedReader, StreamPoll)
+    /// Reads the keyspace's version for `WATCH`.
+    case watch
 
     /// The number of error replies to send if the operation fails.
     fileprivate var requestCount: Int {
       switch self {
       case .write(_, let count): count
       case .admit(let batch), .read(let batch): batch.requests.count
-      case .evaluateReplies, .blockingRead: 1
+      case .evaluateReplies, .poll, .watch: 1
       }
     }
   }
@@ -46,6 +48,10 @@ final class ClientOperation: @unchecked Sendable {
     var remainder: ConnectionStateMachine.Remainder?
     /// The bytes that `ReplyBuilder` has charged to the clients' memory budget.
     var reservedBytes = 0
+    /// The first entry that holds a record of the replies or the remainder, or `max`.
+    var pinIndex = LogIndex.max
+    /// The result of `Work.watch`.
+    var watchVersion: LogIndex?
   }
 
   private var work: Work
@@ -82,6 +88,8 @@ final class ClientOperation: @unchecked Sendable {
     case success(Output)
     /// The read was handed to `BlockedReaders`, which delivers the reply.
     case readerRegistered
+    /// The poll would change a consumer group.
+    case needsProposal
     /// The keyspace was read for `WriteAdmission`. The output is `nil` if it is within the limit.
     case checked(KeyspaceUsage, Output?)
     case failure(ReplicatedLogError)
@@ -113,11 +121,15 @@ final class ClientOperation: @unchecked Sendable {
     switch work {
     case .admit(let batch): admit(batch)
     case .write(let entry, _):
-      let deletions = spaceWait?.proposesDeletions == true ? spaceWait?.deletions?.payload : nil
+      let deletions = (spaceWait?.proposesDeletions == true ? spaceWait?.deletions : nil).map {
+        Transaction.replacingTime(in: $0.payload, with: service.host.wallClockMilliseconds)
+      }
       service.log.perform(payload: deletions ?? entry, freesSpace: deletions != nil) { [self] in
         handleWriteResult($0)
       }
-    case .read, .blockingRead:
+    case .poll(let request, _, _) where request.batch.isWrite:
+      service.log.attemptRead { [self] in executeRead(on: $0) }
+    case .read, .poll, .watch:
       if ticket.readsLocally {
         service.log.readImmediately { [self] in executeRead(on: $0) }
       } else {
@@ -182,15 +194,29 @@ final class ClientOperation: @unchecked Sendable {
   }
 
   private func executeRead(on machine: KeyspaceMachine) -> AttemptResult {
+    var keyspace = machine.keyspace
+    keyspace.localTime = service.host.wallClockMilliseconds
     switch work {
     case .read(let batch):
       return .success(
         makeOutput(for: batch) { emit in
-          machine.keyspace.execute(batch.requests, bytesMax: ReplyBuilder.bytesMax, emit)
+          keyspace.execute(batch.requests, bytesMax: ReplyBuilder.bytesMax, emit)
         })
-    case .blockingRead(let read, let reader):
-      machine.blockedReaders.add(reader, read, in: machine.keyspace)
+    case .poll(let request, let reader, _):
+      let reply =
+        switch request.command {
+        case .read(let read): keyspace.execute(read)
+        case .write(let write): keyspace.replyIfUnchanged(by: write)
+        }
+      guard let reply else { return .needsProposal }
+      guard reply == .nullArray, let read = request.command.blockingRead else {
+        return .success(makeOutput(for: request.batch) { emit in emit(reply) })
+      }
+      machine.blockedReaders.add(reader, read, in: keyspace)
       return .readerRegistered
+    case .watch:
+      return .success(
+        Output(replies: [.small(.ok, ticket.version)], watchVersion: keyspace.version))
     case .admit, .write, .evaluateReplies: preconditionFailure("operation is not a read")
     }
   }
@@ -229,7 +255,8 @@ final class ClientOperation: @unchecked Sendable {
     // requests, which can be long after the client has released the memory of these replies.
     switch exchange(&attemptResult, with: .readerRegistered) {
     case .success(let output): finish(with: output)
-    case .readerRegistered: client.startBlockTimeout(ticket)
+    case .readerRegistered: if case .poll(_, _, let poll) = work { poll.didBlock() }
+    case .needsProposal: if case .poll(_, _, let poll) = work { poll.propose() }
     case .checked(let usage, let output):
       service.admission.synchronize(with: usage, at: service.host.now)
       if let output { finish(with: output) } else { retry() }
@@ -284,6 +311,12 @@ final class ClientOperation: @unchecked Sendable {
   }
 
   private func retry() {
-    if client.isWaiting(for: ticket) { start() } else { releaseAdmission() }
+    guard client.isWaiting(for: ticket) else { return releaseAdmission() }
+    // If this node has become the leader, the time of the first attempt would shorten TTLs.
+    if case .write(let entry, let count) = work {
+      let now = service.host.wallClockMilliseconds
+      work = .write(Transaction.replacingTime(in: entry, with: now), count: count)
+    }
+    start()
   }
 }

@@ -22,15 +22,18 @@ package final class ClientService: Sendable {
   let clients: ClientRegistry
   let sentinel: SentinelService
   let admission: WriteAdmission
+  let keyspaceServices: KeyspaceServices
   let encoder = ReplyEncoder()
   private let startedAt: Duration
   /// Identifies this run of the server, so that monitoring tools can detect a restart.
   private let runID = String((0..<40).map { _ in "0123456789abcdef".randomElement()! })
 
+  /// Creates the service. Unless `services` is given, it also starts the node's `KeyspaceServices`.
   package init(
     _ log: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost, _ options: ServerOptions,
-    logger: Logger
+    logger: Logger, services: KeyspaceServices? = nil
   ) {
+    keyspaceServices = services ?? KeyspaceServices(log, on: host)
     var options = options
     options.maxmemory = log.configuration.options.stateBytesMax
     (self.log, self.host, self.options, self.logger) = (log, host, options, logger)
@@ -45,7 +48,7 @@ package final class ClientService: Sendable {
 
   var isOverClientLimit: Bool { clients.count > options.clientsMax }
 
-  /// Checks periodically, for as long as any client is blocked in `XREAD BLOCK`, whether the node
+  /// Checks periodically, for as long as any client is blocked on streams, whether the node
   /// is in an outage. Those clients would miss new entries, so they are told to use another node.
   /// Call this on the event loop.
   func watchBlockedReaders() {

@@ -37,12 +37,13 @@ package final class RESPServer: Service, @unchecked Sendable {
   ///   - host: The host that runs the node. Client connections share its event loop.
   ///   - options: The listen address, password and limits.
   ///   - logger: The logger for server events, such as forced disconnects.
+  ///   - services: The node's services, or `nil` to start them with the default settings.
   package init(
     _ log: ReplicatedStateMachine<KeyspaceMachine>, on host: TCPHost, _ options: ServerOptions,
-    logger: Logger
+    logger: Logger, services: KeyspaceServices? = nil
   ) {
     self.host = host
-    service = ClientService(log, on: host, options, logger: logger)
+    service = ClientService(log, on: host, options, logger: logger, services: services)
   }
 
   /// Starts listening, once the address is available. Clients can connect before the node has

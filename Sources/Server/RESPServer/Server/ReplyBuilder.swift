@@ -36,6 +36,10 @@ struct ReplyBuilder {
     return true
   }
 
+  private mutating func pinRecords(of reply: PendingReply) {
+    reply.forEachRecordList { output.pinIndex = min(output.pinIndex, $0.indexMin) }
+  }
+
   /// Adds a reply. Returns `false` if the budget has no room for it now.
   mutating func add(_ reply: Reply) -> Bool {
     var reply = reply
@@ -43,6 +47,7 @@ struct ReplyBuilder {
     let (version, limit) = (version, clients.memoryBytesMax)
     guard let outbound = OutboundReply(reply, version, bytesMax: limit, reserve: { reserve($0) })
     else { return false }
+    if case .streamed = outbound { pinRecords(of: .ready(reply)) }
     output.replies.append(outbound)
     return true
   }
@@ -59,7 +64,7 @@ struct ReplyBuilder {
     var bytes = PendingReply.retainedBytes(of: rest)
     // A transaction without an index is a remainder, whose memory the client was already charged.
     if index > 0, !reserve(bytes) {
-      // The results may fit, because a deferred read of a few entries keeps the entire stream.
+      // The first results may still fit.
       var results: [PendingReply] = []
       PendingReply.evaluate(rest, bytesMax: clients.memoryBytesMax / 4) { reply in
         let size = reply.estimatedSize
@@ -74,6 +79,7 @@ struct ReplyBuilder {
       rest = results
       bytes = PendingReply.retainedBytes(of: rest)
     }
+    for reply in rest { pinRecords(of: reply) }
     output.remainder = .replies(rest, bytes: bytes)
   }
 }

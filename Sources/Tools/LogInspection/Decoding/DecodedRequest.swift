@@ -5,11 +5,13 @@ import RaftLogToolSupport
 struct DecodedRequest {
   private let isMulti: Bool
   private let commands: [DecodedCommand]
+  private var options = ExecOptions()
 
   init(_ request: Request) throws {
     switch request {
     case .command(let arguments): (isMulti, commands) = (false, [try DecodedCommand(arguments)])
-    case .exec(let block): (isMulti, commands) = (true, try block.map(DecodedCommand.init))
+    case .exec(let block, let options):
+      (isMulti, commands, self.options) = (true, try block.map(DecodedCommand.init), options)
     }
   }
 
@@ -26,7 +28,12 @@ struct DecodedRequest {
       let words = command.arguments.map { TextFormat.argument($0, bytesMax: argumentBytesMax) }
       return prefix + words.joined(separator: " ")
     }
-    return isMulti ? ["MULTI"] + lines.map { "  \($0)" } + ["EXEC"] : lines
+    guard isMulti else { return lines }
+    let watches = options.watches.map {
+      "WATCH \(TextFormat.argument($0.key, bytesMax: argumentBytesMax)) (since entry \($0.version))"
+    }
+    let session = options.session.map { "session \($0.session), request \($0.number): " } ?? ""
+    return watches + [session + "MULTI"] + lines.map { "  \($0)" } + ["EXEC"]
   }
 
   func write(to json: inout JSONWriter) {
@@ -34,8 +41,8 @@ struct DecodedRequest {
     json.objects("commands", commands) { json, decoded in
       json.strings("arguments", decoded.arguments.map { TextFormat.escaped($0) })
       json.strings("keys", decoded.command.keys.map { TextFormat.escaped($0) })
-      json.field("session", decoded.session?.id)
-      json.field("requestNumber", decoded.session?.requestNumber)
+      json.field("session", decoded.session?.id ?? options.session?.session)
+      json.field("requestNumber", decoded.session?.requestNumber ?? options.session?.number)
     }
   }
 }
@@ -49,10 +56,10 @@ private struct DecodedCommand {
   init(_ request: [[UInt8]]) throws {
     command = try Command(request)
     arguments = request
-    if case .write(.session(.perform(let write, let number, let id))) = command {
+    if case .write(.session(.perform(let write, let request))) = command {
       command = .write(write)
       arguments.removeFirst(4)
-      session = (id, number)
+      session = (request.session, request.number)
     }
   }
 }

@@ -39,12 +39,12 @@ struct SnapshotSummary {
       while !isLegacy, let key = try state.readRecord(), !key.isEmpty {}
       let progress = ProgressLine("counting keys")
       let total = state.remaining
-      var summary = KeyspaceSummary()
-      while let record = try state.readRecord() {
-        do { try summary.add(record) } catch { return nil }
+      return try KeyspaceSummary {
         progress.show(total - state.remaining, of: total)
+        return try state.readRecord()
       }
-      return summary
+    } catch is FormatError {
+      return nil
     } catch is StateError {
       return nil
     }

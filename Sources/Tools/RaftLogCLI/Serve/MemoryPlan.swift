@@ -45,6 +45,8 @@ struct MemoryPlan {
   var clientBytes: Int { min(max(availableBytes / 6, 16 << 20), 1 << 30) }
   /// The budget for building one reply, which takes up to four times as much memory.
   var replyBytes: Int { min(max(availableBytes / 24, 4 << 20), 64 << 20) }
+  /// The cache of log entries for stream reads.
+  var recordCacheBytes: Int { min(replyBytes, 32 << 20) }
   /// The memory that `MemoryMonitor` keeps free, so that reads and deletions still work.
   var reserveBytes: Int { clientBytes + 4 * replyBytes }
 

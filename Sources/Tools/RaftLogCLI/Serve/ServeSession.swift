@@ -63,7 +63,10 @@ struct ServeSession: Sendable {
     self.exposure = exposure
     var serverOptions = settings.server
     serverOptions?.keyspaceUsage = usage
-    server = serverOptions.map { RESPServer(node, on: host, $0, logger: host.logger) }
+    let services = KeyspaceServices(node, on: host, cacheBytes: memory.recordCacheBytes)
+    server = serverOptions.map {
+      RESPServer(node, on: host, $0, logger: host.logger, services: services)
+    }
     let monitor = NodeMonitor(node, metrics)
     adminEndpoint = settings.adminAddress.map { address in
       let server = AdminHTTPServer(on: host) { path in

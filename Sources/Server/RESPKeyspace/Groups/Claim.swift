@@ -1,0 +1,167 @@
+import RESPCodec
+
+/// The arguments that `XCLAIM` and `XAUTOCLAIM` have in common.
+struct ClaimTarget: Hashable, Sendable {
+  let key: [UInt8]
+  let group: MemberName
+  let consumer: MemberName
+  /// The time since the last delivery from which a record can be claimed, in milliseconds.
+  let idleMin: Int64
+  /// Whether to reply with IDs only. Such a claim does not count as a delivery.
+  var returnsIDs = false
+
+  fileprivate init(_ arguments: inout Arguments, command: String) throws(CommandError) {
+    (key, group, consumer) = (
+      arguments.next(), MemberName(arguments.next()), MemberName(arguments.next())
+    )
+    idleMin = try arguments.nextInteger(or: "Invalid min-idle-time argument for \(command)")
+  }
+
+  fileprivate func isIdle(_ delivery: ConsumerGroup.Delivery, at now: Int64) -> Bool {
+    idleMin <= 0 || now - delivery.time >= idleMin
+  }
+
+  fileprivate func reply(_ claimed: [RecordList.Element], _ stream: RecordStream, _ usage: LogUsage)
+    -> Reply
+  {
+    returnsIDs ? .array(claimed.map(\.id.reply)) : RecordList(claimed, of: stream, usage).reply
+  }
+}
+
+/// An `XCLAIM` command, which transfers the given pending records to a consumer.
+package struct Claim: Hashable, Sendable {
+  fileprivate enum DeliveryTime: Hashable {
+    case idle(Int64)
+    case unix(Int64)
+  }
+
+  private(set) var target: ClaimTarget
+  fileprivate var ids: [StreamID] = []
+  fileprivate var time = DeliveryTime.idle(0)
+  fileprivate var deliveryCount: Int64?
+  /// Whether to claim records that are not pending.
+  fileprivate var isForced = false
+  fileprivate var lastID = StreamID.min
+
+  init(_ arguments: inout Arguments) throws(CommandError) {
+    target = try ClaimTarget(&arguments, command: "XCLAIM")
+    while let id = arguments.consumeStreamID() { ids.append(id) }
+    while !arguments.isAtEnd {
+      if arguments.consumeKeyword("FORCE") {
+        isForced = true
+      } else if arguments.consumeKeyword("JUSTID") {
+        target.returnsIDs = true
+      } else if arguments.consumeOption("IDLE") {
+        time = .idle(try arguments.nextInteger(or: "Invalid IDLE option argument for XCLAIM"))
+      } else if arguments.consumeOption("TIME") {
+        time = .unix(try arguments.nextInteger(or: "Invalid TIME option argument for XCLAIM"))
+      } else if arguments.consumeOption("RETRYCOUNT") {
+        let count = try arguments.nextInteger(or: "Invalid RETRYCOUNT option argument for XCLAIM")
+        deliveryCount = count < 0 ? nil : count
+      } else if arguments.consumeOption("LASTID") {
+        lastID = try StreamID(arguments.next(), defaultSequence: 0)
+      } else {
+        throw CommandError("ERR Unrecognized XCLAIM option '\(arguments.next().quoted)'")
+      }
+    }
+  }
+
+  /// Returns the time to record for the delivery. As in Redis, an impossible time becomes `now`.
+  fileprivate func deliveryTime(at now: Int64) -> Int64 {
+    switch time {
+    case .idle(let idle): (0...now).contains(idle) ? now - idle : now
+    case .unix(let time): (0...now).contains(time) ? time : now
+    }
+  }
+}
+
+/// An `XAUTOCLAIM` command, which scans the pending records and claims the idle ones.
+package struct AutoClaim: Hashable, Sendable {
+  private(set) var target: ClaimTarget
+  fileprivate let start: StreamID
+  fileprivate var count = 100
+
+  /// The number of pending records to examine for each one that may be claimed.
+  fileprivate static let attemptsFactor = 10
+
+  init(_ arguments: inout Arguments) throws(CommandError) {
+    target = try ClaimTarget(&arguments, command: "XAUTOCLAIM")
+    start = try StreamID(rangeStart: arguments.next())
+    while !arguments.isAtEnd {
+      if arguments.consumeOption("COUNT") {
+        count = Int(try arguments.nextInteger(or: "COUNT must be > 0"))
+        guard (1...Int.max / 16).contains(count) else {
+          throw CommandError("ERR COUNT must be > 0")
+        }
+      } else if arguments.consumeKeyword("JUSTID") {
+        target.returnsIDs = true
+      } else {
+        throw .syntax
+      }
+    }
+  }
+}
+
+extension Keyspace {
+  mutating func apply(_ claim: Claim, at now: Int64) throws(CommandError) -> Reply {
+    let target = claim.target
+    guard try hasGroup(target.group, in: target.key) else {
+      throw .noKeyOrGroup(target.key, target.group)
+    }
+    return try modifyGroup(target.group, in: target.key) { group, stream, usage in
+      if claim.lastID > group.lastID { group.move(to: claim.lastID, readCount: group.readCount) }
+      var claimed: [RecordList.Element] = []
+      for id in claim.ids {
+        guard let location = stream.records.location(of: id) else {
+          group.acknowledge(id)
+          continue
+        }
+        let previous = group.pending[id]
+        guard previous.map({ target.isIdle($0, at: now) }) ?? claim.isForced else { continue }
+        let count = claim.deliveryCount ?? (previous?.count ?? 1) &+ (target.returnsIDs ? 0 : 1)
+        let consumer = group.touchConsumer(target.consumer, at: now)
+        group.deliver(
+          id, .init(consumer: consumer, time: claim.deliveryTime(at: now), count: count))
+        claimed.append((id, location))
+      }
+      return target.reply(claimed, stream, usage)
+    }
+  }
+
+  mutating func apply(_ claim: AutoClaim, at now: Int64) throws(CommandError) -> Reply {
+    let target = claim.target
+    guard try hasGroup(target.group, in: target.key) else {
+      throw .noKeyOrGroup(target.key, target.group)
+    }
+    let limit = max(min(claim.count, deliveryBudget), 1)
+    var attempts = 0
+    defer { deliveryBudget -= attempts / AutoClaim.attemptsFactor }
+    return try modifyGroup(target.group, in: target.key) { group, stream, usage in
+      var (claimed, deleted) = ([RecordList.Element](), [Reply]())
+      func pending(from id: StreamID?) -> (key: StreamID, value: ConsumerGroup.Delivery)? {
+        id.flatMap { group.pending.ascending(from: $0).first { _ in true } }
+      }
+      var next = pending(from: claim.start)
+      while attempts < limit * AutoClaim.attemptsFactor, claimed.count + deleted.count < limit,
+        let (id, previous) = next
+      {
+        attempts += 1
+        if let location = stream.records.location(of: id) {
+          if target.isIdle(previous, at: now) {
+            let consumer = group.touchConsumer(target.consumer, at: now)
+            let count = previous.count &+ (target.returnsIDs ? 0 : 1)
+            group.deliver(id, .init(consumer: consumer, time: now, count: count))
+            claimed.append((id, location))
+          }
+        } else {
+          group.acknowledge(id)
+          deleted.append(id.reply)
+        }
+        next = pending(from: id.next)
+      }
+      attempts = max(attempts, (claimed.count + deleted.count) * AutoClaim.attemptsFactor)
+      let cursor = next?.key ?? .min
+      return .array([cursor.reply, target.reply(claimed, stream, usage), .array(deleted)])
+    }
+  }
+}

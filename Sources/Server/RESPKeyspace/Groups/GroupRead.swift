@@ -1,0 +1,94 @@
+package import RESPCodec
+
+extension StreamRead {
+  /// An upper bound on the memory that an `XREADGROUP` adds to the keyspace.
+  package var growthBytesMax: Int {
+    guard let consumer else { return 0 }
+    let perStream = min(count ?? .max, Keyspace.deliveriesMax)
+    let deliveries = min(perStream * sources.count, Keyspace.deliveriesMax) + sources.count
+    return deliveries * ConsumerGroup.deliveryBytes
+      + sources.count * (ConsumerGroup.consumerOverheadBytes + consumer.name.bytes.count)
+  }
+}
+
+extension Keyspace {
+  /// Applies an `XREADGROUP`, without blocking.
+  mutating func apply(_ read: StreamRead) throws(CommandError) -> Reply {
+    let consumer = read.consumer!
+    for source in read.sources where try !hasGroup(consumer.group, in: source.key) {
+      throw .noKeyOrGroup(source.key, consumer.group, suffix: " in XREADGROUP with GROUP option")
+    }
+    var (found, bytesMax) = ([Reply.Pair](), StreamRead.bodyBytesMax)
+    for source in read.sources {
+      // A stream with records always returns one, so that an empty reply means that there are none.
+      let (limit, now) = (max(min(read.count ?? .max, deliveryBudget), 1), clock)
+      let list: RecordList
+      if case .after(let id) = source.position {
+        list = try modifyGroup(consumer.group, in: source.key) { group, stream, usage in
+          let elements = group.redeliver(after: id, to: consumer.name, limit, bytesMax, stream, now)
+          return RecordList(elements, of: stream, usage)
+        }
+      } else if undeliveredCount(in: source.key, group: consumer.group, limit: 1) == 1 {
+        list = try modifyGroup(consumer.group, in: source.key) { group, stream, usage in
+          let range = group.lastID.next! ... .max
+          let list = RecordList(stream, usage, in: range, limit: limit, bytesMax: max(bytesMax, 1))
+          group.deliver(list, to: consumer, stream, now)
+          return list
+        }
+      } else {
+        continue
+      }
+      deliveryBudget -= list.count
+      bytesMax -= list.bodyBytes
+      found.append(Reply.Pair(.bulk(source.key), list.reply))
+    }
+    return found.isEmpty ? .nullArray : .pairs(found)
+  }
+
+  /// Returns the number of records that a group has not delivered yet, up to `limit`, or `nil` if
+  /// the group does not exist.
+  package func undeliveredCount(in key: [UInt8], group name: MemberName, limit: Int) -> Int? {
+    guard let stream = try? stream(key), let group = stream.groups[name] else { return nil }
+    return stream.records.count(after: group.lastID, limit: limit)
+  }
+
+  /// Returns the error for a blocked consumer whose group has been removed.
+  package func missingGroupReply(for key: [UInt8]) -> Reply {
+    (try? hasStream(key)) == true
+      ? .error("NOGROUP the consumer group this client was blocked on no longer exists")
+      : .error("UNBLOCKED the stream key no longer exists")
+  }
+}
+
+extension ConsumerGroup {
+  /// Delivers records that follow `lastID`.
+  fileprivate mutating func deliver(
+    _ list: RecordList, to consumer: StreamRead.Consumer, _ stream: RecordStream, _ now: Int64
+  ) {
+    let delivery = Delivery(consumer: touchConsumer(consumer.name, at: now), time: now, count: 1)
+    for (id, _) in IteratorSequence(list) {
+      let counted = stream.hasGap(from: id) ? nil : readCount.map { $0 &+ 1 }
+      move(to: id, readCount: counted ?? stream.addedCount(through: id))
+      if consumer.acknowledges { deliver(id, delivery) }
+    }
+  }
+
+  /// Delivers a consumer's pending records again.
+  fileprivate mutating func redeliver(
+    after id: StreamID, to name: MemberName, _ limit: Int, _ bytesMax: Int, _ stream: RecordStream,
+    _ now: Int64
+  ) -> [RecordList.Element] {
+    let name = touchConsumer(name, at: now)
+    guard let first = id.next else { return [] }
+    var (elements, bytes) = ([RecordList.Element](), 0)
+    for id in consumers[name]!.pending.ascending(from: first).prefix(limit).map(\.key) {
+      guard elements.isEmpty || bytes < bytesMax else { break }
+      let location = stream.records.location(of: id)
+      elements.append((id, location))
+      guard let location else { continue }
+      bytes += Int(location.size)
+      deliver(id, Delivery(consumer: name, time: now, count: pending[id]!.count &+ 1))
+    }
+    return elements
+  }
+}

@@ -1,0 +1,102 @@
+internal import DequeModule
+package import LogBuffers
+package import LogFormat
+
+/// Tracks which parts of the log hold live stream records.
+///
+/// The log is divided into extents by payload size, so the division is the same on all replicas
+/// although their segment files differ.
+///
+/// Invariant: every extent has a live record, and every live record is in an extent or imported.
+package struct LogUsage: Sendable {
+  /// The entries from `firstIndex` up to the next extent.
+  package struct Extent: Hashable, Sendable {
+    package let firstIndex: LogIndex
+    package fileprivate(set) var liveBytes: Int
+  }
+
+  /// The amount of log after which a new extent starts.
+  let extentBytes: Int
+  private var table = Deque<Extent>()
+  /// The amount of log in the last extent.
+  var tailBytes = 0
+  /// An upper bound on the size that the live records would have in relocation entries.
+  package private(set) var liveBytes = 0
+  /// The bodies of the records in a snapshot from before records were stored in the log. They stay
+  /// in memory until the last of them has been relocated or removed.
+  package internal(set) var importedBodies: [Bytes] = []
+  private(set) var importedCount = 0
+
+  /// An allowance for the framing and padding of each entry.
+  private static let entryOverheadBytes = 2048
+
+  init(extentBytes: Int) { self.extentBytes = extentBytes }
+
+  /// The extents, oldest first.
+  package var extents: some RandomAccessCollection<Extent> { table }
+  /// The first index that the log must keep, or `nil` if it holds no live record.
+  package var firstIndex: LogIndex? { table.first?.firstIndex }
+
+  /// Returns the share of a record in `liveBytes`. `key` is the key of its stream.
+  static func bytes(of location: RecordLocation, key: [UInt8]) -> Int {
+    Int(location.size) + key.count + 32
+  }
+
+  /// Counts an entry of any kind, after it has been applied.
+  mutating func didApplyEntry(bytes: Int) {
+    tailBytes = min(tailBytes + bytes + Self.entryOverheadBytes, extentBytes)
+  }
+
+  /// Adds a record of the entry that is being applied.
+  mutating func add(_ location: RecordLocation, key: [UInt8]) {
+    if table.isEmpty || tailBytes >= extentBytes {
+      appendExtent(at: location.index)
+      tailBytes = 0
+    }
+    let bytes = Self.bytes(of: location, key: key)
+    table[table.count - 1].liveBytes += bytes
+    liveBytes += bytes
+  }
+
+  mutating func remove(_ location: RecordLocation, key: [UInt8]) {
+    let bytes = Self.bytes(of: location, key: key)
+    liveBytes -= bytes
+    guard location.index > 0 else {
+      importedCount -= 1
+      if importedCount == 0 { importedBodies = [] }
+      return
+    }
+    let i = position(of: location.index)
+    table[i].liveBytes -= bytes
+    guard table[i].liveBytes == 0 else { return }
+    table.remove(at: i)
+    if i == table.count { tailBytes = extentBytes }
+  }
+
+  /// Returns the position of the extent that contains `index`, or -1.
+  private func position(of index: LogIndex) -> Int {
+    // Records are usually removed from the oldest extent.
+    if table.count > 1, table[0].firstIndex <= index, index < table[1].firstIndex { return 0 }
+    return table.lowerBound { $0.firstIndex <= index } - 1
+  }
+
+  // MARK: Restoring
+
+  /// Adds an empty extent after all others.
+  mutating func appendExtent(at index: LogIndex) {
+    table.append(Extent(firstIndex: index, liveBytes: 0))
+  }
+
+  /// Adds a record from a snapshot. Returns `false` if its location is not in any extent.
+  mutating func restore(_ location: RecordLocation, key: [UInt8]) -> Bool {
+    let bytes = Self.bytes(of: location, key: key)
+    liveBytes += bytes
+    guard location.index > 0 else {
+      importedCount += 1
+      return location.offset < importedBodies.count
+    }
+    let i = position(of: location.index)
+    if i >= 0 { table[i].liveBytes += bytes }
+    return i >= 0
+  }
+}

@@ -1,0 +1,164 @@
+internal import DequeModule
+package import LogBuffers
+package import LogFormat
+
+/// Live records to copy from the start of the log to its end, so that the start can be deleted
+/// (Raft dissertation 5.3).
+///
+/// The payload of a relocation entry:
+///
+///     offset  size  field
+///          0     4  magic "\nKR:"
+///          4     1  version: 1
+///          5     8  the applied index at which the records were selected
+///         13        for each stream: key, record count (u32), then the ID and body of each record
+///
+/// A key or a body is a u32 length followed by the bytes. The IDs of a stream ascend.
+///
+/// A record is moved only if it is still live and is stored at or before the index in the entry. A
+/// record that was stored later is either a newer copy, or another record with the same ID.
+package struct Relocation: Sendable {
+  fileprivate typealias Item = (stream: Int, record: StreamRecord)
+
+  fileprivate static let magic = Bytes("\nKR:")
+  fileprivate static let version: UInt8 = 1
+
+  fileprivate let appliedIndex: LogIndex
+  fileprivate let keys: [[UInt8]]
+  fileprivate var items: ArraySlice<Item>
+  /// The value of `LogUsage.importedBodies` that the locations refer to.
+  package let importedBodies: [Bytes]
+
+  /// The records in log order.
+  package var records: [StreamRecord] { items.map(\.record) }
+
+  /// Divides the records, in order, into parts whose payloads have about `bytesMax` bytes.
+  package func split(bytesMax: Int) -> [Relocation] {
+    var (parts, start, bytes) = ([Relocation](), items.startIndex, 0)
+    for i in items.indices {
+      bytes += LogUsage.bytes(of: items[i].record.location, key: keys[items[i].stream])
+      guard bytes >= bytesMax || i == items.endIndex - 1 else { continue }
+      var part = self
+      part.items = items[start...i]
+      parts.append(part)
+      (start, bytes) = (i + 1, 0)
+    }
+    return parts
+  }
+
+  /// Returns the payload of the entry, given the body of each of `records`.
+  package func encoded(bodies: [Bytes]) -> Bytes {
+    precondition(bodies.count == items.count, "each record needs a body")
+    let sorted = zip(items, bodies).sorted {
+      ($0.0.stream, $0.0.record.id) < ($1.0.stream, $1.0.record.id)
+    }
+    var writer = ByteWriter(capacity: bodies.reduce(64) { $0 + $1.count + 20 })
+    writer.bytes(Self.magic.span)
+    writer.u8(Self.version)
+    writer.u64(appliedIndex)
+    var rest = sorted[...]
+    while let stream = rest.first?.0.stream {
+      let run = rest.prefix { $0.0.stream == stream }
+      rest = rest.dropFirst(run.count)
+      writer.byteString(keys[stream])
+      writer.u32(UInt32(run.count))
+      for (item, body) in run {
+        writer.streamID(item.record.id)
+        writer.u32(UInt32(body.count))
+        writer.bytes(body.span)
+      }
+    }
+    return writer.finish()
+  }
+}
+
+/// A relocation entry decoded from the log.
+package struct CommittedRelocation: Sendable {
+  /// The new location of a record, without the entry's index.
+  package typealias Move = (id: StreamID, offset: UInt32, size: UInt32)
+
+  fileprivate let selectedIndex: LogIndex
+  package private(set) var streams: [(key: [UInt8], moves: [Move])] = []
+  fileprivate let payloadBytes: Int
+
+  /// Decodes an entry payload, or returns `nil` if the payload is not a relocation.
+  ///
+  /// - Throws: `FormatError` if the entry is malformed or needs a newer raftlog version.
+  package init?(decoding bytes: RawSpan) throws(FormatError) {
+    var reader = ByteReader(bytes)
+    guard reader.consume(magic: Relocation.magic) else { return nil }
+    let version = try reader.u8()
+    guard version == Relocation.version else {
+      throw FormatError(.unsupported, "unsupported relocation version \(version)")
+    }
+    (selectedIndex, payloadBytes) = (try reader.u64(), bytes.byteCount)
+    while reader.remaining > 0 {
+      let key = try reader.byteString()
+      var moves: [Move] = []
+      for _ in 0..<(try reader.u32()) {
+        let (id, size) = (try reader.streamID(), try reader.u32())
+        guard id > moves.last?.id ?? .min else {
+          throw FormatError(.inconsistent, "relocated IDs do not ascend", at: reader.offset)
+        }
+        moves.append((id, UInt32(reader.offset), size))
+        try reader.skip(Int(size))
+      }
+      streams.append((key, moves))
+    }
+  }
+}
+
+extension Keyspace {
+  /// Whether any record is still in memory, because it was imported from an old snapshot.
+  package var hasImportedRecords: Bool { logUsage.importedCount > 0 }
+
+  /// Selects the records of the oldest extents, up to about `bytesMax` bytes but at least one
+  /// extent. Imported records come first. This visits every chunk of every stream.
+  package func planRelocation(bytesMax: Int) -> Relocation? {
+    // The records before this index are selected.
+    var end: LogIndex = 1
+    if !hasImportedRecords {
+      var bytes = 0
+      let next = logUsage.extents.first { extent in
+        defer { bytes += extent.liveBytes }
+        return bytes > 0 && bytes + extent.liveBytes > bytesMax
+      }
+      end = next?.firstIndex ?? .max
+    }
+    var (keys, items, bytes) = ([[UInt8]](), [Relocation.Item](), 0)
+    for (_, key) in streamKeys.elements {
+      guard case .stream(let stream)? = storedItem(key)?.value else { continue }
+      for chunk in stream.records.chunks where chunk.indexMin < end {
+        if end == 1, bytes >= bytesMax { break }
+        for record in chunk.records where record.location.index < end {
+          if keys.last != key { keys.append(key) }
+          items.append((keys.count - 1, record))
+          bytes += LogUsage.bytes(of: record.location, key: key)
+        }
+      }
+    }
+    guard !items.isEmpty else { return nil }
+    items.sort {
+      ($0.record.location.index, $0.record.location.offset)
+        < ($1.record.location.index, $1.record.location.offset)
+    }
+    return Relocation(
+      appliedIndex: appliedIndex, keys: keys, items: items[...],
+      importedBodies: logUsage.importedBodies)
+  }
+
+  /// Applies the relocation entry at `index`, and returns the number of records that it moved.
+  @discardableResult
+  package mutating func apply(_ relocation: CommittedRelocation, at index: LogIndex) -> Int {
+    appliedIndex = index
+    var moved = 0
+    for (key, moves) in relocation.streams {
+      guard case .stream? = storedItem(key)?.value else { continue }
+      _ = try? modifyStream(key) { stream, usage in
+        moved += stream.relocate(moves, to: index, storedThrough: relocation.selectedIndex, &usage)
+      }
+    }
+    logUsage.didApplyEntry(bytes: relocation.payloadBytes)
+    return moved
+  }
+}

@@ -1,0 +1,24 @@
+package import LogFormat
+
+/// The place of a record's body in the log. It is the same on every replica.
+///
+/// A body is the record's fields and values, each as a u32 length followed by the bytes.
+package struct RecordLocation: Hashable, Sendable {
+  /// The index of the entry, or 0 for a record in `LogUsage.importedBodies`.
+  package var index: LogIndex
+  /// The offset in the entry's payload. For an imported record, it is the number of the body.
+  package var offset: UInt32
+  package var size: UInt32
+
+  package init(index: LogIndex, offset: UInt32, size: UInt32) {
+    (self.index, self.offset, self.size) = (index, offset, size)
+  }
+}
+
+/// The ID of a record and the location of its body.
+package struct StreamRecord: Hashable, Sendable {
+  package var id: StreamID
+  package var location: RecordLocation
+
+  package init(id: StreamID, location: RecordLocation) { (self.id, self.location) = (id, location) }
+}

@@ -1,0 +1,130 @@
+internal import DequeModule
+
+/// A dictionary that is ordered by key, stored as a two-level B-tree.
+///
+/// Lookups take logarithmic time. Copies share the pages that neither has modified, so a snapshot
+/// does not duplicate the elements.
+struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
+  typealias Element = (key: Key, value: Value)
+  fileprivate typealias Position = (page: Int, offset: Int)
+
+  /// Invariant: no page is empty.
+  private var pages = Deque<[Element]>()
+  private(set) var count = 0
+
+  private static var pageCountMax: Int { 128 }
+
+  var isEmpty: Bool { count == 0 }
+  var first: Element? { pages.first?.first }
+  var last: Element? { pages.last?.last }
+
+  /// Returns the position of the first element that is not less than `key`, or the end of the last
+  /// page.
+  private func position(of key: Key) -> (position: Position, isMatch: Bool) {
+    guard let last else { return ((0, 0), false) }
+    if last.key < key { return ((pages.count - 1, pages[pages.count - 1].count), false) }
+    let page = pages.lowerBound { $0[$0.count - 1].key < key }
+    let offset = pages[page].lowerBound { $0.key < key }
+    return ((page, offset), pages[page][offset].key == key)
+  }
+
+  subscript(key: Key) -> Value? {
+    let (position, isMatch) = position(of: key)
+    return isMatch ? pages[position.page][position.offset].value : nil
+  }
+
+  /// Adds or replaces a value, and returns the previous one.
+  @discardableResult
+  mutating func updateValue(_ value: Value, forKey key: Key) -> Value? {
+    let ((page, offset), isMatch) = position(of: key)
+    if isMatch { return exchange(&pages[page][offset].value, with: value) }
+    count += 1
+    // Ascending insertions start a new page instead of splitting one, which keeps the pages full.
+    if pages.isEmpty || offset == Self.pageCountMax {
+      pages.append([(key, value)])
+      return nil
+    }
+    pages[page].insert((key, value), at: offset)
+    if pages[page].count > Self.pageCountMax {
+      let full = pages[page]
+      pages[page] = Array(full[..<(full.count / 2)])
+      pages.insert(Array(full[(full.count / 2)...]), at: page + 1)
+    }
+    return nil
+  }
+
+  /// Modifies a value in place. Returns `nil` if there is none.
+  @discardableResult
+  mutating func modify<T, E: Error>(_ key: Key, _ body: (inout Value) throws(E) -> T) throws(E)
+    -> T?
+  {
+    let (position, isMatch) = position(of: key)
+    return isMatch ? try body(&pages[position.page][position.offset].value) : nil
+  }
+
+  @discardableResult
+  mutating func removeValue(forKey key: Key) -> Value? {
+    let ((page, offset), isMatch) = position(of: key)
+    guard isMatch else { return nil }
+    count -= 1
+    let removed = pages[page].remove(at: offset).value
+    if pages[page].isEmpty {
+      pages.remove(at: page)
+    } else if pages[page].count * 4 < pages[page].capacity {
+      pages[page] = pages[page].withoutSpareCapacity
+    }
+    return removed
+  }
+
+  /// Returns the elements from `key` onward, in ascending order.
+  func ascending(from key: Key) -> Elements {
+    Elements(pages: pages, position: position(of: key).position, step: 1)
+  }
+
+  /// Returns the elements before `key`, in descending order.
+  func descending(before key: Key) -> Elements {
+    let (page, offset) = position(of: key).position
+    return Elements(pages: pages, position: (page, offset - 1), step: -1)
+  }
+
+  /// All elements in ascending order.
+  var elements: Elements { Elements(pages: pages, position: (0, 0), step: 1) }
+
+  struct Elements: Sequence, IteratorProtocol {
+    fileprivate let pages: Deque<[Element]>
+    fileprivate var position: Position
+    fileprivate let step: Int
+
+    mutating func next() -> (key: Key, value: Value)? {
+      guard pages.indices.contains(position.page) else { return nil }
+      if !pages[position.page].indices.contains(position.offset) {
+        position.page += step
+        guard pages.indices.contains(position.page) else { return nil }
+        position.offset = step > 0 ? 0 : pages[position.page].count - 1
+      }
+      defer { position.offset += step }
+      return pages[position.page][position.offset]
+    }
+  }
+}
+
+extension RandomAccessCollection where Index == Int {
+  /// Returns the index of the first element that fails `isBefore`, by binary search.
+  package func lowerBound(_ isBefore: (Element) -> Bool) -> Int {
+    var (low, high) = (startIndex, endIndex)
+    while low < high {
+      let middle = (low + high) / 2
+      if isBefore(self[middle]) { low = middle + 1 } else { high = middle }
+    }
+    return low
+  }
+}
+
+extension Array {
+  var withoutSpareCapacity: Self {
+    var copy = Self()
+    copy.reserveCapacity(count)
+    copy.append(contentsOf: self)
+    return copy
+  }
+}

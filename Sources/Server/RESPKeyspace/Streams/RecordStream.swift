@@ -1,0 +1,153 @@
+internal import DequeModule
+import LogFormat
+
+/// A Redis stream: an index of records with strictly increasing IDs, and its consumer groups.
+///
+/// The stream remembers its last ID even after that record is removed, so IDs are not reused unless
+/// `XSETID` allows it. Every change to the records is also made in `LogUsage`.
+struct RecordStream: Sendable {
+  let key: [UInt8]
+  /// The serial number of the key.
+  let serial: UInt64
+  var records = RecordIndex()
+  /// The highest ID ever assigned.
+  var lastID = StreamID.min
+  /// The highest ID that `XDEL` has deleted.
+  var maxDeletedID = StreamID.min
+  /// The number of records ever appended.
+  var addedCount: Int64 = 0
+  /// The stream's own policy, which replaces the default.
+  var retention: StreamRetention?
+  /// The time at which to enforce the age limit next, or 0.
+  var trimDeadline: Int64 = 0
+  private(set) var groups = SortedMap<MemberName, ConsumerGroup>()
+  private var groupBytes = 0
+
+  init(key: [UInt8], serial: UInt64) { (self.key, self.serial) = (key, serial) }
+
+  var memoryBytes: Int { 192 + records.memoryBytes + groupBytes }
+
+  // MARK: Records
+
+  mutating func append(_ record: StreamRecord, _ usage: inout LogUsage) {
+    records.append(record)
+    usage.add(record.location, key: key)
+    (lastID, addedCount) = (record.id, addedCount &+ 1)
+  }
+
+  /// Removes the oldest record for as long as `shouldRemove` is true, and returns their number.
+  @discardableResult
+  mutating func trim(
+    _ usage: inout LogUsage, limit: Int = .max,
+    while shouldRemove: (_ oldest: StreamID, _ count: Int, _ bodyBytes: Int) -> Bool
+  ) -> Int {
+    var removed = 0
+    while removed < limit, let first = records.first,
+      shouldRemove(first.id, records.count, records.bodyBytes)
+    {
+      records.removeFirst()
+      usage.remove(first.location, key: key)
+      removed += 1
+    }
+    return removed
+  }
+
+  /// Deletes one record. Returns `false` if it does not exist.
+  mutating func delete(_ id: StreamID, _ usage: inout LogUsage) -> Bool {
+    guard let location = records.location(of: id) else { return false }
+    records.rewriteChunk(from: id) { $0.removeAll { $0.id == id } }
+    usage.remove(location, key: key)
+    maxDeletedID = max(maxDeletedID, id)
+    return true
+  }
+
+  /// Removes all records from `usage`, because the stream is being deleted.
+  func releaseRecords(from usage: inout LogUsage) {
+    for chunk in records.chunks {
+      for record in chunk.records { usage.remove(record.location, key: key) }
+    }
+  }
+
+  /// Points the records at their copies in the entry at `index`, and returns their number. Records
+  /// that are stored after `storedThrough` stay where they are.
+  mutating func relocate(
+    _ moves: [CommittedRelocation.Move], to index: LogIndex, storedThrough: LogIndex,
+    _ usage: inout LogUsage
+  ) -> Int {
+    var (rest, moved) = (moves[...], 0)
+    let key = key
+    func move(_ records: inout [StreamRecord]) {
+      for i in records.indices {
+        while let move = rest.first, move.id <= records[i].id {
+          rest.removeFirst()
+          let old = records[i].location
+          guard move.id == records[i].id, old.index <= storedThrough else { continue }
+          records[i].location = RecordLocation(index: index, offset: move.offset, size: move.size)
+          usage.remove(old, key: key)
+          usage.add(records[i].location, key: key)
+          moved += 1
+        }
+      }
+    }
+    while let next = rest.first, records.rewriteChunk(from: next.id, move) {}
+    return moved
+  }
+
+  // MARK: Consumer groups
+
+  /// Adds or removes a group. Returns whether the group existed.
+  @discardableResult
+  mutating func setGroup(_ group: ConsumerGroup?, named name: MemberName) -> Bool {
+    let old = groups.removeValue(forKey: name)
+    if let old { groupBytes -= old.memoryBytes + name.bytes.count }
+    if let group {
+      groups.updateValue(group, forKey: name)
+      groupBytes += group.memoryBytes + name.bytes.count
+    }
+    return old != nil
+  }
+
+  /// Modifies a group in place. `body` also receives this stream, without its groups.
+  ///
+  /// - Returns: `nil` if the group does not exist.
+  mutating func modifyGroup<T>(_ name: MemberName, _ body: (inout ConsumerGroup, RecordStream) -> T)
+    -> T?
+  {
+    var (groups, growth) = (exchange(&groups, with: SortedMap()), 0)
+    let result = groups.modify(name) { [self] group in
+      growth -= group.memoryBytes
+      defer { growth += group.memoryBytes }
+      return body(&group, self)
+    }
+    self.groups = groups
+    groupBytes += growth
+    return result
+  }
+
+  // MARK: Lag
+
+  // These rules reproduce the `entries-read` and `lag` fields of Redis 7.0.
+
+  private var firstID: StreamID { records.first?.id ?? .min }
+
+  /// Returns whether `XDEL` has left a gap at or after `id`.
+  func hasGap(from id: StreamID) -> Bool {
+    records.count > 0 && maxDeletedID != .min && maxDeletedID >= max(firstID, id)
+  }
+
+  /// Returns the number of records ever appended through `id`, or `nil` if it cannot be derived.
+  func addedCount(through id: StreamID) -> Int64? {
+    if addedCount == 0 { return 0 }
+    if id > lastID { return nil }
+    if id == lastID || records.count == 0 { return addedCount }
+    guard maxDeletedID < firstID, id <= firstID else { return nil }
+    return addedCount &- Int64(records.count) &+ (id == firstID ? 1 : 0)
+  }
+
+  /// Returns the number of records that `group` has not read, or `nil` if it cannot be derived.
+  func lag(of group: ConsumerGroup) -> Int64? {
+    if addedCount == 0 { return 0 }
+    let read = hasGap(from: group.lastID) ? nil : group.readCount
+    return (read ?? addedCount(through: group.lastID)).map { addedCount &- $0 }
+  }
+}

@@ -1,0 +1,39 @@
+import RESPKeyspace
+package import RaftLog
+
+/// The work that a node does for its keyspace, whether or not it serves clients.
+///
+/// Create one instance per node, after `prepare`. Its timers end when the node stops.
+package final class KeyspaceServices: Sendable {
+  let loader: RecordLoader
+
+  /// Starts the services.
+  ///
+  /// - Parameters:
+  ///   - node: The node whose keyspace to maintain.
+  ///   - host: The host that runs the node.
+  ///   - cacheBytes: The memory for the log entries that stream reads have loaded.
+  package init(
+    _ node: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost,
+    cacheBytes: Int = 32 << 20
+  ) {
+    loader = RecordLoader(node.preparedRuntime, cacheBytes: cacheBytes)
+    Self.startExpiry(node, on: host)
+  }
+
+  private static func startExpiry(
+    _ node: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost
+  ) {
+    node.readImmediately { result in
+      guard let usage = try? result.get().usage else {
+        host.execute {
+          guard node.outcome == nil else { return }
+          host.execute(at: host.now + .milliseconds(100)) { startExpiry(node, on: host) }
+        }
+        return
+      }
+      let timer = ExpiryTimer(node, on: host, usage)
+      usage.onEarlierDeadline { host.execute { timer.check() } }
+    }
+  }
+}

@@ -1,0 +1,118 @@
+import DequeModule
+import LogBuffers
+import LogFormat
+import RESPKeyspace
+import RaftLog
+
+/// Reads the bodies of stream records from the log, through a cache.
+///
+/// The disk reads run on the reader lane. Only a few are in flight at a time, because replication
+/// shares that lane. Use this class only on the event loop.
+final class RecordLoader: @unchecked Sendable {
+  typealias Completion = (Result<[Bytes], ReplicatedLogError>) -> Void
+
+  private final class Load: @unchecked Sendable {
+    let locations: [RecordLocation]
+    var bodies: [Bytes]
+    /// The positions of the bodies that are still missing, in log order.
+    var missing: ArraySlice<Int>
+    let completion: Completion
+
+    init(_ locations: [RecordLocation], _ imported: [Bytes], _ completion: @escaping Completion) {
+      (self.locations, self.completion) = (locations, completion)
+      bodies = locations.map { $0.index == 0 ? imported[Int($0.offset)] : Bytes() }
+      var order = locations.indices.filter { locations[$0].index > 0 }
+      order.sort { locations[$0].index < locations[$1].index }
+      missing = order[...]
+    }
+  }
+
+  private let runtime: NodeRuntime
+  private var cache: PageCache
+  private var queue = Deque<Load>()
+  private var readCount = 0
+  private var isStarting = false
+
+  private static let readsMax = 4
+  /// One read continues across this many entries without a needed record.
+  private static let gapMax: LogIndex = 16
+
+  init(_ runtime: NodeRuntime, cacheBytes: Int) {
+    (self.runtime, cache) = (runtime, PageCache(bytesMax: cacheBytes))
+  }
+
+  /// Calls `completion` with one body per location, before returning if all are cached.
+  ///
+  /// Every byte has passed its entry's checksum. The load waits for a corrupt entry to be repaired
+  /// from a peer, and fails if that does not happen.
+  func load(
+    _ locations: [RecordLocation], importedBodies: [Bytes], _ completion: @escaping Completion
+  ) {
+    let load = Load(locations, importedBodies, completion)
+    let original = (load.bodies, load.missing)
+    guard !advance(load) else { return }
+    // A waiting load must not keep pages in memory after the cache has evicted them.
+    (load.bodies, load.missing) = original
+    queue.append(load)
+    startReads()
+  }
+
+  /// Takes bodies from the cache until one is missing. Returns `true` if the load has completed.
+  private func advance(_ load: Load) -> Bool {
+    let missing = load.missing
+    while let first = load.missing.first, let page = cache.page(at: load.locations[first].index) {
+      while let i = load.missing.first, load.locations[i].index < page.indices.upperBound {
+        guard let body = page.body(at: load.locations[i]) else {
+          let message = "entry \(load.locations[i].index) does not hold the stream record"
+          load.completion(.failure(ReplicatedLogError(.storage, message)))
+          return true
+        }
+        load.bodies[i] = body
+        load.missing.removeFirst()
+      }
+    }
+    if load.missing.isEmpty {
+      load.completion(.success(load.bodies))
+      return true
+    }
+    // Copy the bodies, because the pages of scattered records are much larger than the records.
+    for i in missing.dropLast(load.missing.count) { load.bodies[i] = load.bodies[i].detached }
+    return false
+  }
+
+  private func startReads() {
+    // A completion can start another load.
+    guard !exchange(&isStarting, with: true) else { return }
+    defer { isStarting = false }
+    while readCount < Self.readsMax, let load = queue.popFirst() {
+      if !advance(load) { read(for: load) }
+    }
+  }
+
+  private func read(for load: Load) {
+    let indices = load.missing.lazy.map { load.locations[$0].index }
+    let first = indices.first!
+    var last = first
+    for index in indices {
+      guard index - last <= Self.gapMax else { break }
+      last = index
+    }
+    readCount += 1
+    runtime.readEntries(from: first, through: last) { [self] result in
+      let page = result.map { PageCache.Page($0, from: first) }
+      runtime.host.execute { [self] in didRead(page, for: load) }
+    }
+  }
+
+  private func didRead(_ result: Result<PageCache.Page, ReplicatedLogError>, for load: Load) {
+    readCount -= 1
+    switch result {
+    case .success(let page):
+      cache.insert(page)
+      // Continue this load first, so that few loads hold bodies at a time.
+      if !advance(load) { queue.prepend(load) }
+    case .failure(let error): load.completion(.failure(error))
+    }
+    startReads()
+  }
+}

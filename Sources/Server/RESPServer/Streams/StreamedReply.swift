@@ -1,0 +1,119 @@
+import DequeModule
+import LogBuffers
+import LogFormat
+import RESPCodec
+import RESPKeyspace
+import RaftLog
+
+/// A reply with stream records, which is encoded in parts as the records are read from the log.
+///
+/// The reply is created on the state machine lane, and then used only on the event loop.
+final class StreamedReply: @unchecked Sendable {
+  /// The encoding of everything but the records.
+  private let frame: Bytes
+  /// The amount of `frame` that has been encoded.
+  private var frameOffset = 0
+  /// The remaining records, and their offsets in `frame`.
+  private var lists: Deque<(offset: Int, records: RecordList)> = []
+  private let version: ProtocolVersion
+  let estimatedSize: Int
+  /// Whether a part has been produced, after which an error can no longer replace the reply.
+  private(set) var hasStarted = false
+
+  /// The limits of a part, which bound the time for which it occupies the event loop.
+  private static let partBytes = 256 << 10
+  private static let partRecordsMax = 1024
+
+  init(_ reply: Reply, _ version: ProtocolVersion, estimatedSize: Int) {
+    var writer = ByteWriter(capacity: 64)
+    var lists = lists
+    reply.encode(to: &writer, version) { writer, elements in
+      let records = elements as! RecordList
+      if !records.isSingleRecord { writer.writeLine("*", records.count) }
+      lists.append((writer.count, records))
+    }
+    (frame, self.lists) = (writer.finish(), lists)
+    (self.version, self.estimatedSize) = (version, estimatedSize)
+  }
+
+  var isComplete: Bool { hasStarted && frameOffset == frame.count && lists.isEmpty }
+
+  /// Loads and encodes the next part. `completion` may run before this method returns.
+  func nextPart(
+    using loader: RecordLoader, _ completion: @escaping (Result<Bytes, ReplicatedLogError>) -> Void
+  ) {
+    // Each record is preceded by the frame up to its offset.
+    var records: [(offset: Int, record: RecordList.Element)] = []
+    var (bytes, imported) = (0, [Bytes]())
+    while !lists.isEmpty, bytes < Self.partBytes, records.count < Self.partRecordsMax {
+      let offset = lists[0].offset
+      var list = lists.removeFirst().records
+      if !list.importedBodies.isEmpty { imported = list.importedBodies }
+      while let record = list.next() {
+        records.append((offset, record))
+        bytes += Int(record.location?.size ?? 0)
+        guard bytes >= Self.partBytes || records.count >= Self.partRecordsMax else { continue }
+        lists.prepend((offset, list))
+        break
+      }
+    }
+    loader.load(records.compactMap(\.record.location), importedBodies: imported) { [self] result in
+      completion(result.flatMap { encode(records, bodies: $0, bodyBytes: bytes) })
+    }
+  }
+
+  private func encode(
+    _ records: [(offset: Int, record: RecordList.Element)], bodies: [Bytes], bodyBytes: Int
+  ) -> Result<Bytes, ReplicatedLogError> {
+    var writer = ByteWriter(capacity: bodyBytes + 64 * records.count + 64)
+    var nextBody = 0
+    for (offset, (id, location)) in records {
+      if offset > frameOffset { writeFrame(upTo: offset, to: &writer) }
+      writer.writeLine("*", 2)
+      writer.writeLine("$", id.milliseconds.digitCount + 1 + id.sequence.digitCount)
+      writer.writeDecimal(id.milliseconds)
+      writer.u8(UInt8(ascii: "-"))
+      writer.writeDecimal(id.sequence)
+      writer.writeCRLF()
+      guard let location else {
+        Reply.nullArray.encode(to: &writer, version)
+        continue
+      }
+      do {
+        try writer.writeFields(of: bodies[nextBody])
+      } catch {
+        let message = "record \(id) in entry \(location.index) is malformed: \(error)"
+        return .failure(ReplicatedLogError(.storage, message))
+      }
+      nextBody += 1
+    }
+    if lists.isEmpty { writeFrame(upTo: frame.count, to: &writer) }
+    hasStarted = true
+    return .success(writer.finish())
+  }
+
+  private func writeFrame(upTo offset: Int, to writer: inout ByteWriter) {
+    let part: Bytes = frame[frameOffset..<offset]
+    writer.bytes(part.span)
+    frameOffset = offset
+  }
+}
+
+extension ByteWriter {
+  /// Writes a record's body as an array of bulk strings.
+  fileprivate mutating func writeFields(of body: Bytes) throws(FormatError) {
+    var reader = ByteReader(body.span)
+    var count = 0
+    while reader.remaining > 0 {
+      try reader.skip(Int(try reader.u32()))
+      count += 1
+    }
+    writeLine("*", count)
+    reader = ByteReader(body.span)
+    for _ in 0..<count { writeBulk(try reader.span(Int(try reader.u32()))) }
+  }
+}
+
+extension UInt64 {
+  fileprivate var digitCount: Int { self < 10 ? 1 : 1 + (self / 10).digitCount }
+}
