@@ -12,7 +12,7 @@ package struct LogSpace: Sendable {
     case full
   }
 
-  /// The segments that have ended, oldest first. Only whole segments can be deleted.
+  /// The segments that have ended and been applied, oldest first. Only whole segments can be deleted.
   package var segments: [(lastIndex: LogIndex, bytes: Int)]
   /// The lower of the quota and the capacity of the disk, in bytes.
   package var limitBytes: Int
@@ -37,7 +37,8 @@ extension Node {
     let isLow = quota.available < quota.limit / 4 || disk.available < disk.limit / 4
     return LogSpace(
       segments: engine.manifest.segments.compactMap { segment in
-        segment.end.map { ($0.index, segment.seal?.size ?? $0.offset) }
+        guard let end = segment.end, end.index <= applied else { return nil }
+        return (end.index, segment.seal?.size ?? end.offset)
       },
       limitBytes: min(quota.limit, disk.limit),
       relocationBytesMax: isOutOfSpace ? 0 : min(quota.relocationBytesMax, disk.relocationBytesMax),

@@ -32,16 +32,20 @@ package struct Relocation: Sendable {
   /// The records in log order.
   package var records: [StreamRecord] { items.map(\.record) }
 
-  /// Divides the records, in order, into parts whose payloads have about `bytesMax` bytes.
+  /// Divides the records, in order, into parts whose payloads have about `bytesMax` bytes at most.
+  /// A larger record forms a part of its own.
   package func split(bytesMax: Int) -> [Relocation] {
-    var (parts, start, bytes) = ([Relocation](), items.startIndex, 0)
-    for i in items.indices {
-      bytes += LogUsage.bytes(of: items[i].record.location, key: keys[items[i].stream])
-      guard bytes >= bytesMax || i == items.endIndex - 1 else { continue }
+    var (parts, rest) = ([Relocation](), items)
+    while !rest.isEmpty {
+      var bytes = 0
+      let fitting = rest.prefix {
+        bytes += LogUsage.bytes(of: $0.record.location, key: keys[$0.stream])
+        return bytes <= bytesMax
+      }
       var part = self
-      part.items = items[start...i]
+      part.items = rest.prefix(max(fitting.count, 1))
       parts.append(part)
-      (start, bytes) = (i + 1, 0)
+      rest = rest.dropFirst(part.items.count)
     }
     return parts
   }

@@ -13,12 +13,14 @@ package final class KeyspaceServices: Sendable {
   ///   - node: The node whose keyspace to maintain.
   ///   - host: The host that runs the node.
   ///   - cacheBytes: The memory for the log entries that stream reads have loaded.
+  ///   - cleaning: Determines when and how fast the leader relocates old records.
   package init(
     _ node: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost,
-    cacheBytes: Int = 32 << 20
+    cacheBytes: Int = 32 << 20, cleaning: CleaningPolicy = CleaningPolicy()
   ) {
     loader = RecordLoader(node.preparedRuntime, cacheBytes: cacheBytes)
     Self.startExpiry(node, on: host)
+    LogCleaner(node, on: host, loader: loader, policy: cleaning).start()
   }
 
   private static func startExpiry(

@@ -1,0 +1,147 @@
+import CoreMetrics
+import LogBuffers
+import LogFormat
+import Logging
+import RESPKeyspace
+import RaftLog
+import RaftNode
+
+/// Relocates the oldest live stream records while this node leads, so that the start of the log can
+/// be deleted (Raft dissertation 5.3).
+///
+/// Invariants:
+/// - At most one timer, scan, load or proposal is pending.
+/// - All mutable state is confined to the event loop.
+final class LogCleaner: @unchecked Sendable {
+  private weak var node: ReplicatedStateMachine<KeyspaceMachine>?
+  private let host: any NodeHost
+  private let loader: RecordLoader
+  private let policy: CleaningPolicy
+  private let logger: Logger
+  private let relocatedRecords: Counter
+  private let relocatedBytes: Counter
+  /// The last consecutive entries that this cleaner has proposed.
+  private var ownEntries: ClosedRange<LogIndex>?
+  /// The number of consecutive steps that failed because of their records.
+  private var failureCount = 0
+
+  /// The most that an entry's frame, padding and sync marker add to its size on disk.
+  private static let entryOverheadBytes = 3 * Layout.page
+
+  init(
+    _ node: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost, loader: RecordLoader,
+    policy: CleaningPolicy
+  ) {
+    (self.node, self.host, self.loader, self.policy) = (node, host, loader, policy)
+    let configuration = node.configuration
+    func counter(_ label: String) -> Counter {
+      Counter(
+        label: "raftlog.\(label)", dimensions: [("node", "\(configuration.id)")],
+        factory: configuration.metrics)
+    }
+    logger = configuration.logger
+    (relocatedRecords, relocatedBytes) = (counter("relocated_records"), counter("relocated_bytes"))
+  }
+
+  func start() { host.execute { [self] in checkLater() } }
+
+  private func checkLater() {
+    guard let node, node.outcome == nil else { return }
+    host.execute(at: host.now + policy.interval * (1 << min(failureCount, 4))) { [self] in check() }
+  }
+
+  /// Selects records to relocate, if that is worthwhile.
+  private func check() {
+    guard let node, let term = node.preparedRuntime.leaderTerm,
+      let space = node.preparedRuntime.logSpace,
+      space.relocationBytesMax > 2 * Self.entryOverheadBytes
+    else { return checkLater() }
+    let stepBytes = min(
+      policy.stepBytes, space.relocationBytesMax / 2,
+      node.configuration.options.engine.entryBytesMax / 2)
+    node.readImmediately { [self, ownEntries] result in
+      guard let keyspace = try? result.get().keyspace,
+        let bytes = bytesToRelocate(from: keyspace, in: space)
+      else {
+        host.execute { [self] in checkLater() }
+        return
+      }
+      // This lane is mostly idle on a leader, and neither clients nor followers wait for it.
+      host.execute(on: .snapshots) { [self] in
+        var steps = keyspace.planRelocation(bytesMax: bytes)?.split(bytesMax: stepBytes) ?? []
+        // Records that were just packed cannot be packed any better.
+        if let ownEntries, keyspace.appliedIndex == ownEntries.upperBound,
+          let oldest = steps.first?.records.first, ownEntries.contains(oldest.location.index)
+        {
+          steps = []
+        }
+        host.execute { [self, steps] in
+          if steps.isEmpty { checkLater() } else { load(steps[...], in: term) }
+        }
+      }
+    }
+  }
+
+  private func bytesToRelocate(from keyspace: Keyspace, in space: LogSpace) -> Int? {
+    guard !keyspace.hasImportedRecords else { return policy.planBytes }
+    let extents = keyspace.logUsage.extents.map { ($0.firstIndex, $0.liveBytes) }
+    return policy.bytesToRelocate(of: extents, in: space).map { min($0, policy.planBytes) }
+  }
+
+  /// Loads and proposes the first of `steps`, and continues with the others.
+  private func load(_ steps: ArraySlice<Relocation>, in term: Term) {
+    guard let step = steps.first else { return check() }
+    let start = host.now
+    loader.load(step.records.map(\.location), importedBodies: step.importedBodies) {
+      [self] result in
+      switch result {
+      case .success(let bodies): propose(steps, bodies: bodies, in: term, startedAt: start)
+      case .failure(let error): fail(error, isCausedByRecords: error.code == .storage)
+      }
+    }
+  }
+
+  private func propose(
+    _ steps: ArraySlice<Relocation>, bodies: [Bytes], in term: Term, startedAt start: Duration
+  ) {
+    let payload = steps[steps.startIndex].encoded(bodies: bodies)
+    let (count, bytes) = (bodies.count, payload.count)
+    // Without space, wait for the snapshot that deletes the segments emptied so far.
+    guard let node, let space = node.preparedRuntime.logSpace,
+      bytes + Self.entryOverheadBytes <= space.relocationBytesMax
+    else { return checkLater() }
+    node.perform(payload: payload, fence: term, freesSpace: true) { [self] result in
+      host.execute { [self] in
+        switch result {
+        case .success(let output):
+          didRelocate(count, bytes: bytes, at: output.index)
+          let time = start + .seconds(bytes) / policy.bytesPerSecond
+          host.execute(at: max(time, host.now)) { [self] in load(steps.dropFirst(), in: term) }
+        case .failure(let error): fail(error, isCausedByRecords: error.code == .tooLarge)
+        }
+      }
+    }
+  }
+
+  private func didRelocate(_ count: Int, bytes: Int, at index: LogIndex) {
+    let first = ownEntries.flatMap { $0.upperBound + 1 == index ? $0.lowerBound : nil }
+    ownEntries = (first ?? index)...index
+    failureCount = 0
+    relocatedRecords.increment(by: count)
+    relocatedBytes.increment(by: bytes)
+  }
+
+  /// Abandons the selected records. Errors that they did not cause, such as a change of leader or
+  /// the compaction of records that were trimmed in the meantime, are routine.
+  private func fail(_ error: ReplicatedLogError, isCausedByRecords: Bool) {
+    if isCausedByRecords {
+      if failureCount == 0 {
+        logger.error(
+          "cannot relocate stream records; the log grows until they are repaired or deleted",
+          metadata: ["error": "\(error)"])
+      }
+      failureCount += 1
+    }
+    checkLater()
+  }
+}
