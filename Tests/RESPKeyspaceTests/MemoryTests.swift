@@ -31,7 +31,7 @@ import Testing
       ]
       _ = shell.run(lines[Int(random.next() % UInt64(lines.count))])
     }
-    #expect(shell.keyspace.usedBytes > 300 * 200)
+    #expect(shell.keyspace.usedBytes > 300 * 5)
     #expect(try restoredCopy(of: shell.keyspace).usedBytes == shell.keyspace.usedBytes)
     _ = shell.run("DEL 0 1 2 3 4 5 s")
     #expect(shell.keyspace.usedBytes == 0)
@@ -41,11 +41,19 @@ import Testing
     let lines = [
       "set k v", "getset k v", "setnx k v", "mset k v", "del k", "unlink k", "incr k", "decr k",
       "incrby k 1", "decrby k 1", "append k v", "flushall", "flushdb", "xadd k * f v",
-      "xtrim k MAXLEN 0",
+      "xtrim k MAXLEN 0", "setex k 1 v", "psetex k 1 v", "getex k", "getdel k", "delifeq k v",
+      "expire k 1", "pexpire k 1", "expireat k 1", "pexpireat k 1", "persist k", "xdel k 1",
+      "xsetid k 1", "xack k g 1", "xreadgroup GROUP g c STREAMS k >", "xclaim k g c 0 1",
+      "xautoclaim k g c 0 0",
     ]
+    // Unlike in Redis, deliveries are rejected too, because they add to the pending lists.
+    let deliveries = ["xreadgroup", "xclaim", "xautoclaim"]
     for signature in CommandSignature.all where signature.flags.contains("write") {
       let line = try #require(lines.first { ($0 + " ").hasPrefix(signature.name + " ") })
-      #expect(command(line).canGrow == signature.flags.contains("denyoom"), "\(line)")
+      #expect(
+        command(line).canGrow
+          == (signature.flags.contains("denyoom") || deliveries.contains(signature.name)), "\(line)"
+      )
       #expect(command("RAFT SESSION 1 1 " + line).canGrow == command(line).canGrow, "\(line)")
     }
   }

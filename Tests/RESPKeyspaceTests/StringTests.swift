@@ -51,7 +51,7 @@ import Testing
       """)
   }
 
-  @Test mutating func setSupportsConditionsAndGetButNotExpiry() {
+  @Test mutating func setSupportsConditionsAndGet() {
     shell.expect(
       """
       SET a 1 XX
@@ -74,9 +74,9 @@ import Testing
       -> $1 3
       SET a 5 NX XX
       -> -ERR syntax error
-      SET a 5 EX 10
+      SET a 5 EX 10 PX 10
       -> -ERR syntax error
-      SET a 5 KEEPTTL
+      SET a 5 KEEPTTL EX 10
       -> -ERR syntax error
       GET a
       -> $1 4
@@ -160,7 +160,7 @@ import Testing
 
   /// Applying a committed entry throws if the entry contains an unsupported command. Nodes that run
   /// a newer release may execute that command, so skipping it would make the replicas diverge.
-  @Test(arguments: ["NOPE", "SET a 1 EX 10"])
+  @Test(arguments: ["NOPE", "SET a 1 IFNE 10"])
   mutating func committedUnsupportedCommandThrows(_ line: String) {
     let error = #expect(throws: FormatError.self) {
       try shell.keyspace.apply(
@@ -220,7 +220,7 @@ import Testing
   @Test mutating func readsBetweenWritesAreNotDeferred() throws {
     #expect(shell.run("SET long \(String(repeating: "v", count: 1 << 20))") == "+OK")
     let lines = Array(repeating: ["STRLEN long", "APPEND long x"], count: 500).flatMap { $0 }
-    let requests = (lines + ["STRLEN long"]).map { Request.command(Shell.arguments($0)) }
+    let requests = (lines + ["GET long"]).map { Request.command(Shell.arguments($0)) }
     let transaction = Transaction(time: 5, requests: requests)
     var replica = shell.keyspace
     let pending = try shell.keyspace.apply(transaction)
@@ -228,22 +228,20 @@ import Testing
     #expect(isDeferred.count { $0 } == 1 && isDeferred.last == true)
     #expect(pending[998].reply == .integer(1 << 20 + 499), "replies must be in request order")
     #expect(try replica.apply(transaction, isAwaited: false).isEmpty)
-    #expect(replica.execute(.length(Array("long".utf8))) == pending[1000].reply)
+    let isEqual = replica.execute(.get(Array("long".utf8))) == pending[1000].reply
+    #expect(isEqual)
   }
 
-  /// An oversized `XRANGE` uses up the transaction's reply byte limit, so a second `XRANGE` fails
-  /// without scanning the stream again.
-  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
-  mutating func oversizedRangeExhaustsReplyBudget() throws {
-    let value = String(repeating: "v", count: 1 << 20)
-    for _ in 0..<70 { _ = shell.run("XADD s * f \(value)") }
-    let range = Shell.arguments("XRANGE s - +")
-    let reply = shell.keyspace.replies(to: [.exec([range, range])])[0]
-    guard case .array(let items) = reply else {
+  /// An oversized read uses up the transaction's budget, so that repeating it takes no time.
+  @Test func oversizedReadExhaustsReplyBudget() throws {
+    var shell = Shell(keyspace: Keyspace(replyBytesMax: 1000))
+    for i in 0..<100 { _ = shell.run("SET key\(i) v") }
+    let keys = Shell.arguments("KEYS *")
+    guard case .array(let items) = shell.keyspace.replies(to: [.exec([keys, keys])])[0] else {
       Issue.record("EXEC did not return an array")
       return
     }
-    #expect(Shell.text(items[0]).hasPrefix("-ERR stream range exceeds"))
+    #expect(Shell.text(items[0]).hasPrefix("-ERR the keys exceed"))
     #expect(Shell.text(items[1]).hasPrefix("-ERR transaction replies exceed"))
   }
 }

@@ -10,7 +10,7 @@ import Testing
 
 /// Tests `maxmemory` and the memory budget of the clients on a simulated cluster.
 @Suite final class MemoryLimitTests {
-  private static let limit = 20_000
+  private static let limit = 21_000
   private static let oom = "-OOM command not allowed when used memory > 'maxmemory'.\r\n"
   private static let value = String(repeating: "v", count: 1000)
 
@@ -61,7 +61,7 @@ import Testing
     try call((10..<50).map { "SET k\($0) \(Self.value)" }.joined(separator: "\r\n"), on: node)
   }
 
-  /// Each key counts as 1,211 bytes, so the seventeenth is the last that starts within the limit.
+  /// Each key counts as 1,259 bytes, so the seventeenth is the last that starts within the limit.
   @Test(arguments: [1, 2, 3] as [NodeID])
   func pipelineStopsAtTheLowestLimitOfAVoter(_ node: NodeID) throws {
     let expected = String(repeating: "+OK\r\n", count: 17) + String(repeating: Self.oom, count: 23)
@@ -107,7 +107,7 @@ import Testing
   }
 
   @Test func configGetReportsTheLimitOfTheNode() throws {
-    #expect(try call("CONFIG GET maxmemory", on: 3).hasSuffix("\r\n20000\r\n"))
+    #expect(try call("CONFIG GET maxmemory", on: 3).hasSuffix("\r\n21000\r\n"))
     #expect(try call("CONFIG GET maxmemory", on: 1).hasSuffix("\r\n0\r\n"))
   }
 

@@ -158,11 +158,11 @@ import Testing
     let error = await #expect(throws: NodeError.self) {
       try await withNode { port, node in
         try await Client.withConnection(port) { try await $0.expect("SET a 1\n+OK") }
-        _ = try? await node.perform(Bytes("\nKV:\u{3}"))
+        _ = try? await node.perform(Bytes("\nKV:\u{4}"))
         while (try? await node.read { $0.keyspace.count }) != nil {}
       }
     }
-    #expect(error?.message.contains("version 3") == true)
+    #expect(error?.message.contains("version 4") == true)
   }
 
   /// `XREAD BLOCK` returns existing entries even if its 1 ms timeout expires before the initial
