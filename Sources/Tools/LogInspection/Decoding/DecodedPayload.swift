@@ -8,6 +8,8 @@ import RaftNode
 /// The contents of an entry, as `dump` and `follow` print them.
 enum DecodedPayload {
   case requests([DecodedRequest], timeMilliseconds: UInt64)
+  /// Stream records that the log cleaner has copied.
+  case relocation(CommittedRelocation)
   case configuration(Configuration)
   /// A payload in a format that `walinspect` does not know, such as application data.
   case opaque
@@ -23,6 +25,8 @@ enum DecodedPayload {
       if kind == .data, let transaction = try Transaction(decoding: payload) {
         let requests = try transaction.requests.map(DecodedRequest.init)
         self = .requests(requests, timeMilliseconds: transaction.time)
+      } else if kind == .data, let relocation = try CommittedRelocation(decoding: payload.span) {
+        self = .relocation(relocation)
       } else {
         self = .opaque
       }
@@ -37,8 +41,16 @@ enum DecodedPayload {
     func indented(_ lines: [String]) -> String { lines.map { "\n    \($0)" }.joined() }
     switch self {
     case .requests(let requests, let time):
+      let lines = requests.flatMap { $0.lines(argumentBytesMax: argumentBytesMax) }
       return ", received \(TextFormat.time(milliseconds: time))"
-        + indented(requests.flatMap { $0.lines(argumentBytesMax: argumentBytesMax) })
+        + indented(requests.isEmpty ? ["advances the clock for expiry"] : lines)
+    case .relocation(let relocation):
+      return indented(
+        relocation.streams.filter { !$0.moves.isEmpty }.map { key, moves in
+          "relocates \(TextFormat.count(moves.count, "record", "records")) of "
+            + "\(TextFormat.argument(key, bytesMax: argumentBytesMax)), "
+            + "\(moves[0].id) to \(moves[moves.count - 1].id)"
+        })
     case .configuration(let configuration): return indented(configuration.lines)
     case .opaque, .undecodable: return nil
     }
@@ -49,6 +61,11 @@ enum DecodedPayload {
     case .requests(let requests, let time):
       json.field("timeMilliseconds", time)
       json.objects("requests", requests) { $1.write(to: &$0) }
+    case .relocation(let relocation):
+      json.objects("relocations", relocation.streams) { json, stream in
+        json.field("key", TextFormat.escaped(stream.key))
+        json.strings("ids", stream.moves.map(\.id.description))
+      }
     case .configuration(let configuration): configuration.write(to: &json)
     case .opaque, .undecodable: break
     }
