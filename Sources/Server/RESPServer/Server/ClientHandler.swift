@@ -54,6 +54,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var drainTimer: Scheduled<Void>?
   /// The log index of this client's latest write, for `WAIT`.
   private var lastWriteIndex: LogIndex = 0
+  /// The part of `chargedBytes` that is reserved for the part of a reply that is being loaded.
+  private var reservedPartBytes = 0
   /// Keeps the records of the unsent replies in the log.
   private var pin: LogPin?
   /// The next part of a long reply, while it waits for the client to read the earlier parts.
@@ -303,8 +305,25 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     loadPart(of: reply)
   }
 
-  private func loadPart(of reply: StreamedReply) {
-    reply.nextPart(using: service.keyspaceServices.loader) { [self] result in
+  /// Reserves the memory for the next part and loads it. Many clients can be woken by the same large
+  /// record, so they take turns instead of exceeding the budget.
+  private func loadPart(of reply: StreamedReply, waitingSince start: Duration? = nil) {
+    guard let context, !connection.isClosed else { return }
+    let bytes = reply.preparePart()
+    guard service.clients.charge(bytes, clientTotal: chargedBytes + bytes) else {
+      _ = service.clients.charge(-bytes, clientTotal: 0)
+      let start = start ?? service.host.now
+      guard service.host.now < start + Duration(Self.slowClientTimeout) else {
+        return disconnect("other clients' unread replies leave no memory for this reply")
+      }
+      context.eventLoop.scheduleTask(in: .milliseconds(20)) { [self] in
+        loadPart(of: reply, waitingSince: start)
+      }
+      return
+    }
+    (chargedBytes, reservedPartBytes) = (chargedBytes + bytes, bytes)
+    reply.loadPart(using: service.keyspaceServices.loader) { [self] result in
+      reservedPartBytes = 0
       switch result {
       case .success(let part): connection.addPart(.large(part), isLast: reply.isComplete)
       case .failure(let error) where !reply.hasStarted:
@@ -478,7 +497,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
         updateMemoryUsage()
       }
     }
-    let total = connectionBytes + sampledWriteBufferBytes
+    let total = connectionBytes + sampledWriteBufferBytes + reservedPartBytes
     let delta = total - chargedBytes
     chargedBytes = total
     if !service.clients.charge(delta, clientTotal: total) {

@@ -15,6 +15,10 @@ final class StreamedReply: @unchecked Sendable {
   private var frameOffset = 0
   /// The remaining records, and their offsets in `frame`.
   private var lists: Deque<(offset: Int, records: RecordList)> = []
+  /// The records of the next part. Each is preceded by `frame` up to its offset.
+  private var part: [(offset: Int, record: RecordList.Element)] = []
+  private var partBodyBytes = 0
+  private var importedBodies: [Bytes] = []
   private let version: ProtocolVersion
   let estimatedSize: Int
   /// Whether a part has been produced, after which an error can no longer replace the reply.
@@ -38,34 +42,42 @@ final class StreamedReply: @unchecked Sendable {
 
   var isComplete: Bool { hasStarted && frameOffset == frame.count && lists.isEmpty }
 
-  /// Loads and encodes the next part. `completion` may run before this method returns.
-  func nextPart(
-    using loader: RecordLoader, _ completion: @escaping (Result<Bytes, ReplicatedLogError>) -> Void
-  ) {
-    // Each record is preceded by the frame up to its offset.
-    var records: [(offset: Int, record: RecordList.Element)] = []
-    var (bytes, imported) = (0, [Bytes]())
-    while !lists.isEmpty, bytes < Self.partBytes, records.count < Self.partRecordsMax {
+  /// Selects the records of the next part, unless that has been done, and returns its approximate
+  /// size.
+  func preparePart() -> Int {
+    while !lists.isEmpty, !isPartFull {
       let offset = lists[0].offset
       var list = lists.removeFirst().records
-      if !list.importedBodies.isEmpty { imported = list.importedBodies }
+      if !list.importedBodies.isEmpty { importedBodies = list.importedBodies }
       while let record = list.next() {
-        records.append((offset, record))
-        bytes += Int(record.location?.size ?? 0)
-        guard bytes >= Self.partBytes || records.count >= Self.partRecordsMax else { continue }
+        part.append((offset, record))
+        partBodyBytes += Int(record.location?.size ?? 0)
+        guard isPartFull else { continue }
         lists.prepend((offset, list))
         break
       }
     }
-    loader.load(records.compactMap(\.record.location), importedBodies: imported) { [self] result in
-      completion(result.flatMap { encode(records, bodies: $0, bodyBytes: bytes) })
+    return partBodyBytes + 64 * part.count + 64
+  }
+
+  private var isPartFull: Bool {
+    partBodyBytes >= Self.partBytes || part.count >= Self.partRecordsMax
+  }
+
+  /// Loads and encodes the prepared part. `completion` may run before this method returns.
+  func loadPart(
+    using loader: RecordLoader, _ completion: @escaping (Result<Bytes, ReplicatedLogError>) -> Void
+  ) {
+    loader.load(part.compactMap(\.record.location), importedBodies: importedBodies) {
+      [self] result in
+      completion(result.flatMap(encodePart))
     }
   }
 
-  private func encode(
-    _ records: [(offset: Int, record: RecordList.Element)], bodies: [Bytes], bodyBytes: Int
-  ) -> Result<Bytes, ReplicatedLogError> {
-    var writer = ByteWriter(capacity: bodyBytes + 64 * records.count + 64)
+  private func encodePart(bodies: [Bytes]) -> Result<Bytes, ReplicatedLogError> {
+    var writer = ByteWriter(capacity: preparePart())
+    let records = exchange(&part, with: [])
+    partBodyBytes = 0
     var nextBody = 0
     for (offset, (id, location)) in records {
       if offset > frameOffset { writeFrame(upTo: offset, to: &writer) }
