@@ -58,10 +58,10 @@ def restart(cluster, limit=DATA_LIMIT):
         pytest.param(ADDRESS_SPACE_LIMIT, id="address_space", marks=pytest.mark.extended),
     ],
 )
-def test_full_cluster_rejects_growth_restarts_and_can_be_trimmed(cluster, limit):
+def test_full_cluster_rejects_growth_restarts_and_accepts_deletions(cluster, limit):
     start(cluster, limit)
     assert cluster[1].call("CONFIG", "GET", "maxmemory") == ["maxmemory", str(MAXMEMORY)]
-    command = (b"XADD", b"events", b"*", b"body", bytes(32 << 10))
+    command = (b"APPEND", b"events", bytes(32 << 10))
     with ThreadPoolExecutor(6) as pool:
         list(pool.map(lambda node: fill(node, command, 20), cluster.nodes * 2))
     cluster[1].call("RAFT", "SNAPSHOT")
@@ -72,11 +72,11 @@ def test_full_cluster_rejects_growth_restarts_and_can_be_trimmed(cluster, limit)
         assert node.metric("raftlog_memory_limit_bytes") == MAXMEMORY
         assert MAXMEMORY < node.metric("raftlog_memory_used_bytes") < MAXMEMORY * 1.2
 
-    def trim_and_write():
-        cluster[1].call("XTRIM", "events", "MAXLEN", 10)
+    def delete_and_write():
+        cluster[1].call("DEL", "events")
         assert cluster[2].call("SET", "key", "value") == "OK"
 
-    cluster.retry_on_election(trim_and_write)
+    cluster.retry_on_election(delete_and_write)
     cluster.stop_and_verify()
 
 

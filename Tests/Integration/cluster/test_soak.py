@@ -184,7 +184,8 @@ def own_data_fills_all(soak):
 
 def full_memory(soak):
     """The values compress well, so the disks do not fill first."""
-    write_until(soak, "OOM", lambda _: ("XADD", "bulk", "*", "value", bytes(VALUE_BYTES)))
+    soak.wait_until_served("DEL", "bulk")
+    write_until(soak, "OOM", lambda _: ("APPEND", "bulk", bytes(VALUE_BYTES)))
     yield READ
     soak.wait_until_served("DEL", "bulk")
 
