@@ -17,10 +17,10 @@ struct Serve: ParsableCommand {
       bootstrap a new cluster, all nodes must be running at the same time. After that, a majority \
       is enough. Use --client to serve Redis clients.
 
-      With --stdin, the node proposes each line of standard input, even if it is not the leader. \
-      For each line, in order, it prints the committed index, or `unknown` if the line may or may \
-      not have been committed. The node keeps running after the input ends. Snapshots do not \
-      contain these lines, so compaction eventually deletes them.
+      With --stdin, the node runs `XADD stdin * line TEXT` for each line of standard input, even \
+      if it is not the leader. For each line, in order, it prints the ID of the committed record, \
+      `unknown` if the line may or may not have been committed, or `error:` and the error reply. \
+      The node keeps running after the input ends.
 
       On SIGINT, SIGTERM or SIGHUP, the node sends pending replies, transfers leadership, closes \
       the log and exits with status 0. A second signal terminates it immediately.
@@ -32,7 +32,7 @@ struct Serve: ParsableCommand {
 
   @OptionGroup var options: ServeOptions
 
-  @Flag(help: "Propose each line of standard input and print its index.")
+  @Flag(help: "Append each line of standard input to the stream `stdin` and print its ID.")
   var stdin = false
 
   func run() throws {

@@ -10,8 +10,8 @@ import RaftTransport
 
 /// One run of `raftlog serve`, including the node and its optional Redis and admin servers.
 ///
-/// With `--stdin`, each proposed line produces one output line, in order. An index is printed only
-/// after its entry is committed. A line with an unknown outcome is never proposed again.
+/// With `--stdin`, each input line produces one output line, in order. An ID is printed only after
+/// its record is committed. A line with an unknown outcome is never proposed again.
 struct ServeSession: Sendable {
   /// A node whose state machine is the Redis keyspace. The node maintains the keyspace even without
   /// `--client`, because peers that serve clients may install this node's snapshots.
@@ -23,7 +23,8 @@ struct ServeSession: Sendable {
   private let server: RESPServer?
   private let adminEndpoint: (server: AdminHTTPServer, host: String, port: Int)?
   private let input: StandardInput
-  private let proposesInput: Bool
+  /// The destination of the input lines, or `nil` without `--stdin`.
+  private let appender: LineAppender?
   private let exposure: ExposurePolicy
   private let memoryMonitor: MemoryMonitor
 
@@ -78,7 +79,7 @@ struct ServeSession: Sendable {
     self.node = node
     self.host = host
     self.input = input
-    self.proposesInput = proposesInput
+    appender = proposesInput ? LineAppender(node, on: host, usage: usage) : nil
   }
 
   /// Runs until a termination signal arrives or the node stops.
@@ -101,14 +102,14 @@ struct ServeSession: Sendable {
     // Propose on a separate thread, because it may be blocked on a proposal that cannot commit, or
     // on standard output.
     let proposed = Promise<Void, any Error>()
-    let proposer =
-      proposesInput
-      ? try BlockingThread {
-        let result = Result { try proposeLines() }
+    let proposer = try appender.map { appender in
+      try BlockingThread {
+        let result = Result { try proposeLines(to: appender) }
         proposed.complete(result)
         // An error stops the node. Reaching the end of the input does not.
         if case .failure = result { input.stop() }
-      } : nil
+      }
+    }
     input.waitUntilStopped()
     binding.cancel()
     if let server { server.stop() } else { node.stop() }
@@ -152,15 +153,15 @@ struct ServeSession: Sendable {
     }
   }
 
-  private func proposeLines() throws {
-    var splitter = LineSplitter(limit: EngineOptions().entryBytesMax)
+  private func proposeLines(to appender: LineAppender) throws {
+    var splitter = LineSplitter(limit: LineAppender.lineBytesMax)
     while let chunk = try input.readChunk(Self.chunkBytes) {
       if chunk.isEmpty {
-        if let last = splitter.finish() { try propose([last]) }
+        if let last = splitter.finish() { try propose([last], to: appender) }
         return
       }
       let (lines, error) = splitter.lines(in: chunk)
-      try propose(lines)
+      try propose(lines, to: appender)
       if let error {
         throw CommandFailure(
           .badInput,
@@ -170,15 +171,17 @@ struct ServeSession: Sendable {
     }
   }
 
-  /// Proposes `lines` as one batch, retrying after transient rejections.
-  private func propose(_ lines: [Bytes]) throws {
-    guard !lines.isEmpty else { return }
-    while !input.isStopped {
-      switch append(lines) {
-      case .success(let last):
-        return try printIndices(lines.count) { last + 1 - LogIndex(lines.count - $0) }
-      case .failure(let error) where error.code == .unknownOutcome:
-        return try printIndices(lines.count) { _ in nil }
+  /// Proposes `lines` and prints their outcomes, retrying after transient rejections.
+  private func propose(_ lines: [Bytes], to appender: LineAppender) throws {
+    var rest = lines[...]
+    while !rest.isEmpty, !input.isStopped {
+      let result = Result { [rest] () throws(ReplicatedLogError) in
+        try blocking { () async throws(ReplicatedLogError) in try await appender.append(rest) }
+      }
+      switch result {
+      case .success(let outcomes):
+        try print(outcomes)
+        rest = rest.dropFirst(outcomes.count)
       // Stop reading input without throwing an error, because `node.run()` reports why the node
       // stopped.
       case .failure(let error) where error.code == .stopped: return input.stop()
@@ -191,19 +194,14 @@ struct ServeSession: Sendable {
     }
   }
 
-  private func append(_ lines: [Bytes]) -> Result<LogIndex, ReplicatedLogError> {
-    let node = node
-    return Result { () throws(ReplicatedLogError) in
-      try blocking { () async throws(ReplicatedLogError) in
-        try await node.append(payloads: lines, options: ProposalOptions())
-      }
-    }
-  }
-
-  private func printIndices(_ count: Int, _ index: (Int) -> LogIndex?) throws {
+  private func print(_ outcomes: [LineAppender.Outcome]) throws {
     var output = Output.standard
-    for i in 0..<count {
-      if let index = index(i) { try output.line(index) } else { try output.line("unknown") }
+    for outcome in outcomes {
+      switch outcome {
+      case .appended(let id): try output.line(id)
+      case .unknown: try output.line("unknown")
+      case .rejected(let message): try output.line("error: \(message)")
+      }
     }
     try output.flush()
   }
