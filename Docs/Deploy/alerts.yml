@@ -53,6 +53,18 @@ groups:
         annotations:
           summary: The state machine lags behind the log. Check the node's CPU usage.
 
+      # Every node reports the same groups. Adjust the threshold to the rate of your streams.
+      - alert: RaftlogConsumerGroupLagging
+        expr: >-
+          max by (stream, group) (raftlog_consumer_group_lag) > 10000
+          and max by (stream, group) (delta(raftlog_consumer_group_lag[10m])) >= 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Group {{ $labels.group }} of stream {{ $labels.stream }} is not catching up. Start or
+            add workers before retention deletes its records.
+
   - name: raftlog-resources
     rules:
       - alert: RaftlogDiskFull

@@ -96,3 +96,12 @@ def test_haproxy_role_check_accepts_leader_and_followers(cluster):
         "all health checks succeed",
     )
     assert redis.Redis(HOST, port).ping()
+
+
+def test_keys_with_a_deadline_and_expired_keys_are_counted(cluster):
+    node = cluster.start(size=1)[1]
+    node.call("SET", "lasting", "value")
+    node.call("SET", "expiring", "value", "EX", 100_000)
+    node.call("SET", "expired", "value", "PX", 1)
+    cluster.wait_until(lambda: "expired_keys:1\r\n" in node.call("INFO"), "the key is removed")
+    assert "db0:keys=2,expires=1," in node.call("INFO", "keyspace")

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.extended, pytest.mark.needs("chromium")]
 
 BROWSER = (
     "chromium --headless --no-sandbox --disable-gpu --user-data-dir=browser "
-    "--window-size=1100,760 --virtual-time-budget=5000 --enable-logging=stderr"
+    "--window-size=1100,1100 --virtual-time-budget=5000 --enable-logging=stderr"
 )
 
 
@@ -31,16 +31,26 @@ def text_of(dom, id):
     return re.sub(r"(<[^>]*>)+", " ", element[0]).strip()
 
 
-def test_leader_page_shows_term_members_and_segments(cluster, pytestconfig):
+def test_leader_page_shows_term_members_streams_and_segments(cluster, pytestconfig):
     def check():
         leader = cluster.leader()
-        leader.call("XADD", "stream", "*", "field", "value")
+        leader.call("DEL", "jobs", "<b>")
+        for stream in ("jobs", "jobs", "jobs", "<b>"):
+            leader.call("XADD", stream, "*", "field", "value")
+        leader.call("XGROUP", "CREATE", "jobs", "workers", "0")
+        leader.call("XREADGROUP", "GROUP", "workers", "a", "COUNT", 1, "STREAMS", "jobs", ">")
+        cluster.wait_until(
+            lambda: leader.metric("raftlog_consumer_group_pending"), "the report is current"
+        )
         dom = render(leader)
         assert re.match(rf"Leader in term {leader.status()['term']}\b", text_of(dom, "state"))
         for node in cluster:
             role = "leader" if node is leader else "follower"
             assert f"{role} {node.peer_address}" in text_of(dom, "members")
         assert re.match(r"1 segment, \d.*B\b", text_of(dom, "size"))
+        assert text_of(dom, "streams") == "jobs 3 1 54 B &lt;b&gt; 1 0 18 B"
+        assert text_of(dom, "retained") == "4 records in 2 streams, 72 B"
+        assert text_of(dom, "groups") == "jobs workers 1 1 2"
 
     cluster.start().retry_on_election(check)
     if destination := os.environ.get("SCREENSHOT"):

@@ -161,3 +161,17 @@ tests:
         eval_time: 26h
         exp_samples:
           - {labels: '{alertname="RaftlogScrubStalled", instance="a"}', value: 1}
+
+  - name: consumer lag, which is harmless while it shrinks or is small
+    interval: 1m
+    input_series:
+      - *ready
+      - {series: 'raftlog_consumer_group_lag{instance="a", group="stuck"}', values: 20000x15}
+      - {series: 'raftlog_consumer_group_lag{instance="b", group="stuck"}', values: 20000x15}
+      - {series: 'raftlog_consumer_group_lag{instance="b", group="busy"}', values: 90000-1000x15}
+      - {series: 'raftlog_consumer_group_lag{instance="b", group="small"}', values: 0+100x15}
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RaftlogConsumerGroupLagging", group="stuck"}', value: 1}

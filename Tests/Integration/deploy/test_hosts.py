@@ -111,6 +111,13 @@ def test_alert_rules_pass_their_unit_tests():
 
 @pytest.mark.needs("prometheus")
 def test_prometheus_finds_every_metric_and_reports_a_lost_quorum(hosts):
+    hosts.wait_until(
+        lambda: (
+            hosts[1].try_call("XGROUP", "CREATE", "jobs", "workers", "$", "MKSTREAM")
+            or hosts[1].try_call("XINFO", "GROUPS", "jobs")
+        ),
+        "a consumer group exists",
+    )
     # Shorten the delays, and leave the expressions as they are.
     rules = re.sub(r"for: \w+", "for: 1s", deployment.read("alerts.yml"))
     Path("alerts.yml").write_text(rules)

@@ -19,6 +19,8 @@ struct ServerReport {
 
   struct Keyspace {
     var count = 0
+    var expiringCount = 0
+    var expiredCount = 0
     var usedBytes = 0
     var peakBytes = 0
     var hits = 0
@@ -50,7 +52,9 @@ struct ServerReport {
 
   private var sections: [(name: String, lines: Fields)] {
     let raft: Fields = (status?.infoFields ?? []).map { ("raft_\($0.0)", $0.1) }
-    let keys: Fields = [("db0", "keys=\(keyspace.count),expires=0,avg_ttl=0")]
+    let keys: Fields = [
+      ("db0", "keys=\(keyspace.count),expires=\(keyspace.expiringCount),avg_ttl=0")
+    ]
     return [
       ("Server", server), ("Clients", connections), ("Memory", memory),
       ("Persistence", persistence), ("Stats", statistics), ("Replication", replication),
@@ -122,7 +126,7 @@ struct ServerReport {
       ("total_net_output_bytes", "\(clients.traffic.outputBytes)"),
       ("rejected_connections", "\(clients.traffic.rejectedConnections)"),
       ("keyspace_hits", "\(keyspace.hits)"), ("keyspace_misses", "\(keyspace.misses)"),
-      ("expired_keys", "0"), ("evicted_keys", "0"), ("pubsub_channels", "0"),
+      ("expired_keys", "\(keyspace.expiredCount)"), ("evicted_keys", "0"), ("pubsub_channels", "0"),
       ("pubsub_patterns", "0"),
     ]
   }
@@ -174,7 +178,8 @@ extension ServerReport.Clients {
 extension ServerReport.Keyspace {
   init(_ machine: KeyspaceMachine) {
     self.init(
-      count: machine.keyspace.count, usedBytes: machine.keyspace.usedBytes,
+      count: machine.keyspace.count, expiringCount: machine.keyspace.expiringKeyCount,
+      expiredCount: machine.keyspace.expiredKeyCount, usedBytes: machine.keyspace.usedBytes,
       peakBytes: machine.usage.peakBytes, hits: machine.keyspace.lookups.hits,
       misses: machine.keyspace.lookups.misses,
       isWritingSnapshot: machine.usage.isWritingSnapshot.load(ordering: .relaxed))

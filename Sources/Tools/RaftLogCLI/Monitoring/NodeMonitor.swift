@@ -1,6 +1,6 @@
 import LogFormat
 import Raft
-package import RaftLog
+import RaftLog
 import RaftLogToolSupport
 import RaftNode
 
@@ -14,18 +14,22 @@ import RaftNode
 package struct NodeMonitor: Sendable {
   private let node: ClusterNode
   private let metrics: MetricsRegistry
+  private let streams: StreamMonitor
 
-  package init(_ node: ClusterNode, _ metrics: MetricsRegistry) {
+  init(_ node: ClusterNode, _ metrics: MetricsRegistry, _ streams: StreamMonitor) {
     self.node = node
     self.metrics = metrics
+    self.streams = streams
   }
 
   package func response(for path: String) async -> AdminResponse? {
     switch path {
     case "/": return AdminResponse(StatusPage.html, contentType: "text/html; charset=utf-8")
     case "/metrics":
+      let streamMetrics = await streams.report().prometheusText(node: node.configuration.id)
       return AdminResponse(
-        metrics.prometheusText, contentType: "text/plain; version=0.0.4; charset=utf-8")
+        metrics.prometheusText + streamMetrics,
+        contentType: "text/plain; version=0.0.4; charset=utf-8")
     case "/healthz":
       let readiness = await node.readiness()
       return readiness.reason == .halted
@@ -86,6 +90,7 @@ package struct NodeMonitor: Sendable {
       json.field("last", file.lastIndex)
       json.field("fault", file.fault)
     }
+    await streams.report().write(to: &json)
     let writes = metrics.timerBuckets("raftlog.write")
     json.field("writeSeconds", writes?.bounds ?? [], places: 5)
     json.field("writes", writes?.counts ?? [])

@@ -53,6 +53,9 @@ enum StatusPage {
     .repairing { color: var(--warn); }
     .unrepairable { color: var(--bad); }
     .scroll { overflow-x: auto; }
+    .list { max-height: 22rem; }
+    .list th { position: sticky; top: 0; background: var(--card); }
+    .list td { max-width: 16rem; overflow-wrap: anywhere; }
     </style>
     </head>
     <body>
@@ -70,11 +73,18 @@ enum StatusPage {
     <section><h2>Median write latency</h2><div class="big" id="sync">–</div><div class="muted" id="p99"></div><svg id="syncs" viewBox="0 0 60 10" preserveAspectRatio="none" aria-hidden="true"><path/></svg></section>
     <section><h2>Commit index</h2><div class="big" id="commit">–</div><div class="muted" id="indices"></div></section>
     </div>
+    <section id="streaming" hidden><h2>Streams</h2><div class="scroll list"><table>
+    <thead><tr><th>Stream</th><th>Records</th><th>Groups</th><th>Retained</th></tr></thead>
+    <tbody id="streams"></tbody></table></div><div class="muted" id="retained"></div></section>
+    <section id="consuming" hidden><h2>Consumer groups</h2><div class="scroll list"><table>
+    <thead><tr><th>Stream</th><th>Group</th><th>Consumers</th><th>Pending</th><th>Lag (records)</th></tr></thead>
+    <tbody id="groups"></tbody></table></div><div class="muted" id="omitted"></div></section>
     <section><h2>Segments</h2><div id="segments"></div><div class="muted" id="size"></div></section>
     </main>
     <script>
     const $ = id => document.getElementById(id);
     const number = n => Math.round(n).toLocaleString("en");
+    const count = (n, noun) => number(n) + " " + noun + (n === 1 ? "" : "s");
     const bytes = n => { let u = 0; while (n >= 1024 && u < 4) { n /= 1024; u++; }
       return n.toFixed(u && n < 10 ? 1 : 0) + " " + ["B", "KiB", "MiB", "GiB", "TiB"][u]; };
     const time = s => s < 0.001 ? Math.round(s * 1e6) + " µs" : s < 1 ? (s * 1e3).toPrecision(2) + " ms" : s.toFixed(1) + " s";
@@ -115,22 +125,43 @@ enum StatusPage {
       role.className = "role" + (isLeader ? " leader" : "");
       role.textContent = cells[1];
       tr.children[1].replaceChildren(role);
-      if (lag != null && !member.isUnresponsive) {
-        const bar = document.createElement("div"), fill = document.createElement("i");
-        bar.className = "bar";
-        fill.style.width = 100 * fraction + "%";
-        bar.append(fill);
-        tr.children[4].append(bar);
-      }
+      if (lag != null && !member.isUnresponsive) tr.children[4].append(bar(fraction));
       return tr;
     }
 
-    function fileRow(file) {
+    function bar(fraction) {
+      const track = document.createElement("div"), fill = document.createElement("i");
+      track.className = "bar";
+      fill.style.width = 100 * fraction + "%";
+      track.append(fill);
+      return track;
+    }
+
+    function textRow(cells) {
       const tr = document.createElement("tr");
-      tr.className = file.state;
-      const entries = file.first == null ? "–" : number(file.first) + (file.last == null ? " onward" : " to " + number(file.last));
-      for (const text of [file.file, file.state, entries, file.fault]) tr.insertCell().textContent = text;
+      for (const text of cells) tr.insertCell().textContent = text;
       return tr;
+    }
+
+    function renderStreams(s) {
+      $("streaming").hidden = !s.streams.length;
+      $("streams").replaceChildren(...s.streams.map(stream => {
+        const tr = textRow([stream.name, number(stream.records), number(stream.groups), bytes(stream.bytes)]);
+        tr.lastChild.append(bar(stream.bytes / (s.retainedBytes || 1)));
+        return tr;
+      }));
+      $("retained").textContent = count(s.retainedRecords, "record") + " in " + count(s.streamCount, "stream") + ", " + bytes(s.retainedBytes)
+        + (s.streamCount > s.streams.length ? "; the " + s.streams.length + " largest streams are shown" : "");
+      $("consuming").hidden = !s.consumerGroups.length;
+      $("groups").replaceChildren(...s.consumerGroups.map(group =>
+        textRow([group.stream, group.name, number(group.consumers), number(group.pending), number(group.lag)])));
+      $("omitted").textContent = s.consumerGroupCount > s.consumerGroups.length
+        ? "The " + s.consumerGroups.length + " of " + number(s.consumerGroupCount) + " groups with the most unacknowledged records are shown" : "";
+    }
+
+    function fileRow(file) {
+      const entries = file.first == null ? "–" : number(file.first) + (file.last == null ? " onward" : " to " + number(file.last));
+      return Object.assign(textRow([file.file, file.state, entries, file.fault]), { className: file.state });
     }
 
     function render(s) {
@@ -145,6 +176,7 @@ enum StatusPage {
       $("members").replaceChildren(...s.members.map(m => row(m, s)));
       $("damage").hidden = !s.damagedFiles.length;
       $("files").replaceChildren(...s.damagedFiles.map(fileRow));
+      renderStreams(s);
       const rate = previous ? Math.max(0, s.commit - previous.commit) / ((now - previousTime) / 1000) : 0;
       $("rate").textContent = previous ? number(rate) : "–";
       draw("rates", rate);
@@ -162,7 +194,7 @@ enum StatusPage {
         i.title = (segment.last < segment.first ? "empty" : number(segment.first) + " to " + number(segment.last)) + ", " + bytes(segment.bytes);
         return i;
       }));
-      $("size").textContent = s.segments.length + (s.segments.length === 1 ? " segment, " : " segments, ") + bytes(s.bytes) + " on disk";
+      $("size").textContent = count(s.segments.length, "segment") + ", " + bytes(s.bytes) + " on disk";
       previous = s;
       previousTime = now;
     }

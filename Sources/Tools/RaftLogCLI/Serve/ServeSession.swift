@@ -68,7 +68,7 @@ struct ServeSession: Sendable {
     server = serverOptions.map {
       RESPServer(node, on: host, $0, logger: host.logger, services: services)
     }
-    let monitor = NodeMonitor(node, metrics)
+    let monitor = NodeMonitor(node, metrics, StreamMonitor(node))
     adminEndpoint = settings.adminAddress.map { address in
       let server = AdminHTTPServer(on: host) { path in
         gauges.update()
