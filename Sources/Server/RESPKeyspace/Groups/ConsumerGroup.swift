@@ -134,8 +134,9 @@ extension Keyspace {
       let reply: Reply
       switch command {
       case .readGroup(let read):
-        // One delivery is enough to show a change.
-        copy.deliveryBudget = 1
+        // One new record is enough to show a change. A pending record is not, because it may have
+        // been deleted.
+        if read.sources.allSatisfy({ $0.position == .undelivered }) { copy.deliveryBudget = 1 }
         reply = try copy.apply(read)
       case .claim(let claim): reply = try copy.apply(claim, at: now)
       case .autoClaim(let claim): reply = try copy.apply(claim, at: now)
