@@ -193,6 +193,11 @@ package struct Keyspace: Sendable {
 
   /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.
   mutating func removeAll() {
+    if count < DeletionHistory.slotCount {
+      for (_, key) in keysBySerial.elements { deletions.record(key, at: version) }
+    } else {
+      deletions.recordAll(at: version)
+    }
     if count >= BackgroundRelease.countMin {
       BackgroundRelease.release(
         (exchange(&items, with: [:]), exchange(&keysBySerial, with: SortedMap())))
@@ -200,7 +205,6 @@ package struct Keyspace: Sendable {
     (items, keysBySerial, streamKeys, usedBytes) = ([:], SortedMap(), SortedMap(), 0)
     (keyDeadlines, trimDeadlines) = (DeadlineQueue(), DeadlineQueue())
     logUsage = LogUsage(extentBytes: logUsage.extentBytes)
-    deletions.recordAll(at: version)
     changedStreams?.includesAll = true
   }
 
@@ -253,14 +257,13 @@ package struct Keyspace: Sendable {
       preconditionFailure("the key does not hold a stream")
     }
     let (bytes, deadline) = (stream.memoryBytes, stream.trimDeadline)
-    let (length, newest) = (stream.records.count, stream.records.last?.id)
     let result: Result<T, CommandError>
     do { result = .success(try body(&stream, &logUsage)) } catch { result = .failure(error) }
     stream.enforceRetention(default: defaultRetention, at: clock, &logUsage)
     usedBytes += stream.memoryBytes - bytes
     trimDeadlines.move(stream.key, serial: stream.serial, from: deadline, to: stream.trimDeadline)
     changedStreams?.insert(key)
-    let isWritten = stream.records.count != length || stream.records.last?.id != newest
+    let isWritten = exchange(&stream.hasRecordChanges, with: false)
     func store(_ item: inout Item, version: LogIndex) {
       item.value = .stream(stream)
       if isWritten { item.version = version }

@@ -77,11 +77,8 @@ extension Keyspace {
       case .equal(let expected): try string(key) == expected
       }
     guard shouldSet else { return old }
-    if deadline != 0, deadline <= clock {
-      remove(key)
-    } else {
-      set(key, to: value, deadline: deadline)
-    }
+    set(key, to: value, deadline: deadline)
+    if deadline != 0, deadline <= clock { remove(key) }
     return options.returnsOldValue ? old : .ok
   }
 

@@ -20,7 +20,7 @@ struct DeletionHistory: Sendable {
 
   /// The version of the last deletion in each slot. Empty until the first deletion.
   var slots: [LogIndex] = []
-  /// The version of the last `FLUSHALL`.
+  /// The version of the last `FLUSHALL` that deleted too many keys to record them individually.
   var flushVersion: LogIndex = 0
 
   /// Uses FNV-1a, because `Hasher` differs between processes.

@@ -20,6 +20,8 @@ struct RecordStream: Sendable {
   var retention: StreamRetention?
   /// The time at which to enforce the age limit next, or 0.
   var trimDeadline: Int64 = 0
+  /// Whether records have been added or removed since this property was cleared.
+  var hasRecordChanges = false
   private(set) var groups = SortedMap<MemberName, ConsumerGroup>()
   private var groupBytes = 0
 
@@ -32,7 +34,7 @@ struct RecordStream: Sendable {
   mutating func append(_ record: StreamRecord, _ usage: inout LogUsage) {
     records.append(record)
     usage.add(record.location, key: key)
-    (lastID, addedCount) = (record.id, addedCount &+ 1)
+    (lastID, addedCount, hasRecordChanges) = (record.id, addedCount &+ 1, true)
   }
 
   /// Removes the oldest record for as long as `shouldRemove` is true, and returns their number.
@@ -47,7 +49,7 @@ struct RecordStream: Sendable {
     {
       records.removeFirst()
       usage.remove(first.location, key: key)
-      removed += 1
+      (removed, hasRecordChanges) = (removed + 1, true)
     }
     return removed
   }
@@ -57,7 +59,7 @@ struct RecordStream: Sendable {
     guard let location = records.location(of: id) else { return false }
     records.rewriteChunk(from: id) { $0.removeAll { $0.id == id } }
     usage.remove(location, key: key)
-    maxDeletedID = max(maxDeletedID, id)
+    (maxDeletedID, hasRecordChanges) = (max(maxDeletedID, id), true)
     return true
   }
 
