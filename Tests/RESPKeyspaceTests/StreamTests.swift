@@ -84,7 +84,7 @@ import Testing
       XREAD COUNT 1 s 0
       -> -ERR syntax error
       XREAD STREAMS a b 0
-      -> -ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.
+      -> -ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.
       """)
   }
 

@@ -9,6 +9,9 @@ package struct CommandError: Error, Hashable, Sendable {
 
   /// Whether a read failed because its reply or its work is too large.
   var isAboutSize = false
+  /// Whether the subcommand is unknown or has the wrong number of arguments. As in Redis, such a
+  /// command aborts a transaction instead of being queued.
+  package private(set) var isAboutSubcommand = false
 
   package init(_ message: String) { self.message = message }
 
@@ -35,7 +38,15 @@ package struct CommandError: Error, Hashable, Sendable {
   /// Returns the error for an unknown subcommand of `command`, which must be in uppercase.
   package static func unknownSubcommand(_ name: [UInt8], of command: String) -> CommandError {
     let name = String(decoding: name.prefix(128), as: UTF8.self)
-    return CommandError("ERR unknown subcommand '\(name)'. Try \(command) HELP.")
+    var error = CommandError("ERR unknown subcommand '\(name)'. Try \(command) HELP.")
+    error.isAboutSubcommand = true
+    return error
+  }
+
+  static func arity(_ command: String, subcommand: String) -> CommandError {
+    var error = arity("\(command)|\(subcommand)")
+    error.isAboutSubcommand = true
+    return error
   }
 
   static func subcommandSyntax(_ name: [UInt8], of command: String) -> CommandError {

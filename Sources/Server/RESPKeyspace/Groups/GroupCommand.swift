@@ -45,7 +45,7 @@ extension Command {
       return
     case ("create", _), ("setid", _), ("destroy", _), ("createconsumer", _), ("delconsumer", _),
       ("help", _):
-      throw .arity("xgroup|\(name)")
+      throw .arity("xgroup", subcommand: name)
     default: throw .unknownSubcommand(subcommand, of: "XGROUP")
     }
     let (key, group) = (arguments.next(), MemberName(arguments.next()))
@@ -56,6 +56,7 @@ extension Command {
     case "delconsumer": action = .deleteConsumer(MemberName(arguments.next()))
     default:
       let (id, isCreate) = (arguments.next(), name == "create")
+      let optionCount = arguments.remaining
       var (position, createsStream) = (GroupCommand.Position(), false)
       while !arguments.isAtEnd {
         if isCreate, arguments.consumeKeyword("MKSTREAM") {
@@ -69,6 +70,9 @@ extension Command {
         } else {
           throw .subcommandSyntax(subcommand, of: "XGROUP")
         }
+      }
+      guard optionCount <= (isCreate ? 3 : 2) else {
+        throw .subcommandSyntax(subcommand, of: "XGROUP")
       }
       if id != [UInt8(ascii: "$")] {
         position.id =

@@ -39,7 +39,8 @@ extension Command {
       self = .help(
         "XINFO", "CONSUMERS <key> <group>", "GROUPS <key>", "STREAM <key> [FULL [COUNT <count>]]")
       return
-    case ("stream", _), ("groups", _), ("consumers", _), ("help", _): throw .arity("xinfo|\(name)")
+    case ("stream", _), ("groups", _), ("consumers", _), ("help", _):
+      throw .arity("xinfo", subcommand: name)
     default: throw .unknownSubcommand(subcommand, of: "XINFO")
     }
     self = .read(.streamInfo(info))

@@ -58,9 +58,8 @@ extension StreamRead {
     }
     let rest = arguments.rest
     guard rest.count.isMultiple(of: 2) else {
-      let (name, ids) = isGroupRead ? ("xreadgroup", "ID or '>'") : ("xread", "ID, '+', or '$'")
       throw CommandError(
-        "ERR Unbalanced '\(name)' list of streams: for each stream key an \(ids) must be specified."
+        "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified."
       )
     }
     guard isGroupRead == (consumer != nil) else {

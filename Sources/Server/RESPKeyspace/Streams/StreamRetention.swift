@@ -113,7 +113,7 @@ extension Command {
         "XRETENTION", "SET <key> [MKSTREAM] \(limits)", "RESET <key>", "GET <key>",
         "SETDEFAULT \(limits)", "GETDEFAULT")
     case ("get", _), ("getdefault", _), ("reset", _), ("set", _), ("help", _):
-      throw .arity("xretention|\(name)")
+      throw .arity("xretention", subcommand: name)
     default: throw .unknownSubcommand(subcommand, of: "XRETENTION")
     }
   }

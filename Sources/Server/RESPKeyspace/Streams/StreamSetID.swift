@@ -37,9 +37,6 @@ extension Keyspace {
   mutating func apply(_ command: StreamSetID) throws(CommandError) -> Reply {
     guard try hasStream(command.key) else { throw .noSuchKey }
     return try modifyStream(command.key) { (stream, _) throws(CommandError) in
-      guard command.lastID >= stream.maxDeletedID else {
-        throw .idIsSmaller("current max_deleted_entry_id")
-      }
       guard command.lastID >= stream.records.last?.id ?? .min else {
         throw .idIsSmaller("the target stream top item")
       }

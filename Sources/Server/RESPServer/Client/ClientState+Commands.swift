@@ -48,6 +48,11 @@ extension ClientState {
         }
         return result
       case .queue(let isWrite): return .reply(try queue(arguments, isWrite: isWrite))
+      case .rejected(.arity("exec")):
+        (transaction, watches) = (nil, WatchList())
+        throw CommandError(
+          "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command"
+        )
       case .rejected(let error): throw error
       case .http: return .close(nil)
       case .transactionSession: return .reply(try queueSession(arguments))
@@ -138,6 +143,7 @@ extension ClientState {
         _ = try Command(arguments)
       }
     } catch {
+      guard !error.isAboutSubcommand else { throw error }
       // As in Redis, a command with invalid options is queued, and its error appears in the `EXEC`
       // reply. The command never enters the log.
       reply = error.reply
