@@ -1,5 +1,3 @@
-import LogBuffers
-import LogFormat
 import RESPKeyspace
 import Testing
 
@@ -34,23 +32,5 @@ import Testing
     ] {
       #expect(restored.run(line) == shell.run(line), "\(line)")
     }
-  }
-
-  /// Restoring a truncated or bit-flipped record may throw or succeed, but must never trap.
-  @Test func corruptSnapshotRecordsDoNotTrap() {
-    var records: [[UInt8]] = []
-    Self.makePopulatedShell().keyspace.encode { records.append($0.array) }
-    var random = SplitMix64(seed: 3)
-    var rejected = 0
-    for _ in 0..<300 {
-      var corrupt = records[Int(random.next() % UInt64(records.count))]
-      if random.next() % 2 == 0 {
-        corrupt.removeLast(1 + Int(random.next() % UInt64(corrupt.count)))
-      } else {
-        corrupt[Int(random.next() % UInt64(corrupt.count))] ^= UInt8(1 << (random.next() % 8))
-      }
-      if (try? Keyspace(restoring: [Bytes(corrupt)])) == nil { rejected += 1 }
-    }
-    #expect(rejected > 100)
   }
 }

@@ -30,10 +30,26 @@ extension Keyspace {
     return records
   }
 
-  init(restoring records: [Bytes]) throws(FormatError) {
-    var decoder = KeyspaceDecoder()
+  init(restoring records: [Bytes], into empty: Keyspace = Keyspace()) throws(FormatError) {
+    var decoder = KeyspaceDecoder(into: empty)
     for record in records { try decoder.add(record.span) }
     self = try decoder.finish()
+  }
+}
+
+extension Bytes {
+  /// Every truncation of the bytes, and three changes of each byte.
+  var corruptions: [Bytes] {
+    var results: [Bytes] = []
+    for i in 0..<count {
+      results.append(self[0..<i])
+      for mask in [0x01, 0x7F, 0xFF] as [UInt8] {
+        var changed = array
+        changed[i] ^= mask
+        results.append(Bytes(changed))
+      }
+    }
+    return results
   }
 }
 
@@ -45,8 +61,12 @@ struct Shell {
   var log: [LogIndex: Bytes] = [:]
 
   /// Runs `line` and returns its RESP2 reply, with each CRLF replaced by a space and trailing
-  /// spaces removed.
+  /// spaces removed. The line `@ 1500` sets the time instead.
   mutating func run(_ line: String) -> String {
+    if line.hasPrefix("@ ") {
+      time = UInt64(line.dropFirst(2))!
+      return ""
+    }
     let arguments = Self.arguments(line)
     do throws(CommandError) {
       _ = try Command(arguments)
@@ -54,15 +74,53 @@ struct Shell {
       // The server rejects an invalid command before it reaches the log.
       return Self.text(error.reply)
     }
-    let transaction = Transaction(time: time, requests: [.command(arguments)])
+    return (try? apply([.command(arguments)])[0]) ?? "failed to apply"
+  }
+
+  /// Applies one entry, and returns its replies in the format of `run`.
+  mutating func apply(_ requests: [Request]) throws -> [String] {
+    let transaction = Transaction(time: time, requests: requests)
     log[keyspace.appliedIndex + 1] = transaction.encoded
-    let replies = try? keyspace.apply(transaction)
-    return replies.map { Self.text(loadRecords(of: $0[0].reply)) } ?? "failed to apply"
+    return try keyspace.apply(transaction).map { Self.text(loadRecords(of: $0.reply)) }
+  }
+
+  mutating func exec(_ lines: [String], _ options: ExecOptions = ExecOptions()) throws -> String {
+    try apply([.exec(lines.map(Self.arguments), options)])[0]
+  }
+
+  /// Returns the options of an `EXEC` that follows a `WATCH` at this point.
+  func watch(_ key: String) -> ExecOptions {
+    var options = ExecOptions()
+    options.watches = [Watch(key: Array(key.utf8), version: keyspace.version)]
+    return options
+  }
+
+  /// Returns the payloads of the entries that move the oldest records.
+  func planRelocation(bytesMax: Int, entryBytes: Int = .max) -> [Bytes] {
+    (keyspace.planRelocation(bytesMax: bytesMax)?.split(bytesMax: entryBytes) ?? []).map { part in
+      part.encoded(
+        bodies: part.records.map { body(at: $0.location, imported: part.importedBodies) })
+    }
+  }
+
+  /// Applies a relocation entry. Returns the number of records moved, or `nil` for another payload.
+  @discardableResult
+  mutating func relocate(_ payload: Bytes) throws -> Int? {
+    guard let relocation = try CommittedRelocation(decoding: payload.span) else { return nil }
+    log[keyspace.appliedIndex + 1] = payload
+    return keyspace.apply(relocation, at: keyspace.appliedIndex + 1)
+  }
+
+  /// Deletes the entries that the keyspace does not retain.
+  mutating func compactLog() {
+    let first = keyspace.logUsage.firstIndex ?? .max
+    log = log.filter { $0.key >= first }
   }
 
   /// Returns a shell with the same log and a keyspace that has passed through a snapshot.
   func restored() throws -> Shell {
-    Shell(keyspace: try Keyspace(restoring: keyspace.snapshotRecords), time: time, log: log)
+    let restored = try Keyspace(restoring: keyspace.snapshotRecords, into: keyspace.makeEmpty())
+    return Shell(keyspace: restored, time: time, log: log)
   }
 
   func body(at location: RecordLocation, imported: [Bytes]) -> Bytes {
@@ -116,12 +174,14 @@ struct Shell {
     return text
   }
 
-  /// Runs a script in which each command is followed by a line of the form `-> expected reply`.
+  /// Runs a script in which each command is followed by a line of the form `-> expected reply`. It
+  /// can also set the time, as in `run`.
   mutating func expect(_ script: String, sourceLocation: SourceLocation = #_sourceLocation) {
     var command = ""
     for line in script.split(separator: "\n") {
       guard line.hasPrefix("-> ") else {
         command = String(line)
+        if line.hasPrefix("@ ") { _ = run(command) }
         continue
       }
       let reply = run(command)

@@ -4,19 +4,21 @@ internal import DequeModule
 ///
 /// Lookups take logarithmic time. Copies share the pages that neither has modified, so a snapshot
 /// does not duplicate the elements.
-struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
-  typealias Element = (key: Key, value: Value)
+package struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
+  package typealias Element = (key: Key, value: Value)
   fileprivate typealias Position = (page: Int, offset: Int)
 
   /// Invariant: no page is empty.
   private var pages = Deque<[Element]>()
-  private(set) var count = 0
+  package private(set) var count = 0
 
   private static var pageCountMax: Int { 128 }
 
-  var isEmpty: Bool { count == 0 }
-  var first: Element? { pages.first?.first }
-  var last: Element? { pages.last?.last }
+  package init() {}
+
+  package var isEmpty: Bool { count == 0 }
+  package var first: Element? { pages.first?.first }
+  package var last: Element? { pages.last?.last }
 
   /// Returns the position of the first element that is not less than `key`, or the end of the last
   /// page.
@@ -28,14 +30,14 @@ struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
     return ((page, offset), pages[page][offset].key == key)
   }
 
-  subscript(key: Key) -> Value? {
+  package subscript(key: Key) -> Value? {
     let (position, isMatch) = position(of: key)
     return isMatch ? pages[position.page][position.offset].value : nil
   }
 
   /// Adds or replaces a value, and returns the previous one.
   @discardableResult
-  mutating func updateValue(_ value: Value, forKey key: Key) -> Value? {
+  package mutating func updateValue(_ value: Value, forKey key: Key) -> Value? {
     let ((page, offset), isMatch) = position(of: key)
     if isMatch { return exchange(&pages[page][offset].value, with: value) }
     count += 1
@@ -55,7 +57,8 @@ struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
 
   /// Modifies a value in place. Returns `nil` if there is none.
   @discardableResult
-  mutating func modify<T, E: Error>(_ key: Key, _ body: (inout Value) throws(E) -> T) throws(E)
+  package mutating func modify<T, E: Error>(_ key: Key, _ body: (inout Value) throws(E) -> T)
+    throws(E)
     -> T?
   {
     let (position, isMatch) = position(of: key)
@@ -63,7 +66,7 @@ struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
   }
 
   @discardableResult
-  mutating func removeValue(forKey key: Key) -> Value? {
+  package mutating func removeValue(forKey key: Key) -> Value? {
     let ((page, offset), isMatch) = position(of: key)
     guard isMatch else { return nil }
     count -= 1
@@ -77,25 +80,25 @@ struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable {
   }
 
   /// Returns the elements from `key` onward, in ascending order.
-  func ascending(from key: Key) -> Elements {
+  package func ascending(from key: Key) -> Elements {
     Elements(pages: pages, position: position(of: key).position, step: 1)
   }
 
   /// Returns the elements before `key`, in descending order.
-  func descending(before key: Key) -> Elements {
+  package func descending(before key: Key) -> Elements {
     let (page, offset) = position(of: key).position
     return Elements(pages: pages, position: (page, offset - 1), step: -1)
   }
 
   /// All elements in ascending order.
-  var elements: Elements { Elements(pages: pages, position: (0, 0), step: 1) }
+  package var elements: Elements { Elements(pages: pages, position: (0, 0), step: 1) }
 
-  struct Elements: Sequence, IteratorProtocol {
+  package struct Elements: Sequence, IteratorProtocol {
     fileprivate let pages: Deque<[Element]>
     fileprivate var position: Position
     fileprivate let step: Int
 
-    mutating func next() -> (key: Key, value: Value)? {
+    package mutating func next() -> (key: Key, value: Value)? {
       guard pages.indices.contains(position.page) else { return nil }
       if !pages[position.page].indices.contains(position.offset) {
         position.page += step

@@ -1,0 +1,149 @@
+import RESPCodec
+import RESPKeyspace
+import Testing
+
+/// Tests key expiry, stream retention and `WATCH`, which all depend on the order of log entries.
+@Suite struct ExpiryTests {
+  private var shell = Shell()
+
+  @Test mutating func keyExpiresWithTheFirstEntryAtItsDeadline() {
+    shell.expect(
+      """
+      SET a 1 PX 1500
+      -> +OK
+      XADD s 1 f v
+      -> $3 1-0
+      PEXPIREAT s 2501
+      -> :1
+      INCR a
+      -> :2
+      TTL a
+      -> :2
+      @ 2499
+      PTTL a
+      -> :1
+      @ 2500
+      EXISTS a s
+      -> :1
+      """)
+    #expect(shell.keyspace.nextDeadline == 2501 && shell.keyspace.logUsage.firstIndex == 2)
+    shell.time = 2501
+    #expect(shell.run("DBSIZE") == ":0" && shell.keyspace.usedBytes == 0)
+    #expect(shell.keyspace.nextDeadline == nil && shell.keyspace.logUsage.firstIndex == nil)
+  }
+
+  @Test mutating func localClockChangesOnlyRelativeTimes() {
+    _ = shell.run("SET a 1 PX 1000")
+    let reads = ["PTTL a", "GET a"].map { Request.command(Shell.arguments($0)) }
+    for (localTime, remaining) in [(0, 1000), (1400, 600), (.max, 0)] as [(UInt64, Int64)] {
+      var copy = shell.keyspace
+      copy.localTime = localTime
+      #expect(copy.replies(to: reads) == [.integer(remaining), .bulk("1")])
+    }
+  }
+
+  /// One entry removes a bounded number of keys. The others must stay expired whatever follows.
+  @Test(arguments: [100_000, 99_500, 1000] as [UInt64])
+  mutating func expiredKeysDoNotReturnWhenTheClockStepsBackward(time: UInt64) throws {
+    _ = try shell.apply((1...7000).map { .command(Shell.arguments("SET \($0) v PXAT 99900")) })
+    shell.time = 100_000
+    #expect(shell.run("KEYS *") == "*0" && shell.keyspace.count > 4000)
+    shell = try shell.restored()
+    shell.time = time
+    #expect(try shell.exec(["GET 7000", "APPEND 6999 x", "TTL 6999"]) == "*3 $-1 :1 :-1")
+    #expect(try shell.exec(["XADD 6998 1 f v", "DEL 6997", "EXISTS 6996"]) == "*3 $3 1-0 :0 :0")
+    for _ in 0..<2 { _ = try shell.apply([]) }
+    #expect(shell.keyspace.count == 2 && shell.keyspace.nextDeadline == nil)
+  }
+
+  /// Otherwise one leader with a fast clock would stop expiry until the other clocks caught up.
+  @Test mutating func expiryContinuesAfterALeaderWithAFastClock() {
+    shell.expect(
+      """
+      @ 900000
+      SET a 1
+      -> +OK
+      @ 2000
+      PEXPIRE a 100
+      -> :1
+      @ 2100
+      GET a
+      -> $-1
+      """)
+  }
+
+  @Test mutating func ageLimitTrimsWithoutWritesToTheStream() throws {
+    for line in ["XADD s 500 f v", "XADD s 1000 f v", "XRETENTION SET s MAXAGE 2"] {
+      _ = shell.run(line)
+    }
+    for (time, length) in [(2500, 1), (3000, 0)] {
+      #expect(shell.keyspace.nextDeadline == Int64(time))
+      shell = try shell.restored()
+      shell.time = UInt64(time - 1)
+      #expect(shell.run("XLEN s") == ":\(length + 1)")
+      shell.time += 1
+      #expect(shell.run("XLEN s") == ":\(length)")
+    }
+    #expect(shell.keyspace.nextDeadline == nil && shell.keyspace.logUsage.firstIndex == nil)
+    _ = shell.run("XADD s 18446744073709551615 f v")
+    #expect(shell.keyspace.nextDeadline == nil && shell.run("XLEN s") == ":1")
+  }
+
+  @Test mutating func policyOfAStreamReplacesTheDefault() {
+    for id in 1...4 { for key in ["s", "t"] { _ = shell.run("XADD \(key) \(id) f v") } }
+    shell.expect(
+      """
+      XRETENTION SET s MAXBYTES 30
+      -> +OK
+      XRETENTION SETDEFAULT MAXLEN 2 MINID 2
+      -> +OK
+      XRETENTION GET s
+      -> *12 $6 maxlen $-1 $5 minid $-1 $6 maxage $-1 $8 maxbytes :30 $6 source $6 stream $5 bytes :30
+      XRETENTION GET t
+      -> *12 $6 maxlen :2 $5 minid $3 2-0 $6 maxage $-1 $8 maxbytes $-1 $6 source $7 default $5 bytes :20
+      XRETENTION RESET s
+      -> +OK
+      XLEN s
+      -> :2
+      XADD u 1 f v
+      -> $3 1-0
+      XLEN u
+      -> :0
+      FLUSHALL
+      -> +OK
+      XRETENTION GETDEFAULT
+      -> *8 $6 maxlen :2 $5 minid $3 2-0 $6 maxage $-1 $8 maxbytes $-1
+      XRETENTION SET s MAXLEN 1
+      -> -ERR no such key
+      XRETENTION SETDEFAULT MAXAGE 0
+      -> -ERR MAXAGE must be between 1 and 1000000000000, but is 0; omit the option for no limit
+      XRETENTION SETDEFAULT MKSTREAM
+      -> -ERR syntax error
+      """)
+  }
+
+  /// `k` is a string that expires at 5000, `s` is an empty stream, and `m` is missing.
+  @Test(arguments: [
+    ("k", "SET k v KEEPTTL", true), ("k", "PERSIST k", true), ("k", "@ 5000", true),
+    ("k", "FLUSHALL", true), ("m", "SET m v\nDEL m", true), ("m", "SET m v\nFLUSHALL", true),
+    ("m", "SET m v PXAT 1", true), ("s", "XADD s MAXLEN 0 1 f v", true),
+    ("k", "SET k v NX", false), ("k", "INCR k", false), ("k", "@ 4999", false),
+    ("m", "DEL m k", false), ("m", "FLUSHALL", false), ("s", "XGROUP DESTROY s g", false),
+    ("s", "XTRIM s MAXLEN 0", false),
+  ])
+  mutating func watchDetectsChanges(key: String, script: String, isChange: Bool) throws {
+    for line in ["SET k v PXAT 5000", "XGROUP CREATE s g 0 MKSTREAM"] { _ = shell.run(line) }
+    let options = shell.watch(key)
+    for line in script.split(separator: "\n") { _ = shell.run(String(line)) }
+    shell = try shell.restored()
+    #expect(try shell.exec(["INCR n"], options) == (isChange ? "*-1" : "*1 :1"))
+  }
+
+  @Test mutating func watchDetectsTheFlushOfALargeKeyspace() throws {
+    _ = try shell.apply((0..<9000).map { .command(Shell.arguments("SET \($0) v")) })
+    let options = shell.watch("7")
+    _ = shell.run("FLUSHALL")
+    shell = try shell.restored()
+    #expect(try shell.exec(["INCR n"], options) == "*-1")
+  }
+}
