@@ -154,8 +154,8 @@ package final class NodeRuntime: Sendable {
     }
   }
 
-  /// Reads a page of committed entries that starts at `first` and ends at `last` at the latest.
-  /// Call this on the event loop.
+  /// Reads a page of committed entries that starts at `first`. It may end before `last`, or after
+  /// it if further entries had to be read anyway. Call this on the event loop.
   ///
   /// `reply` runs exactly once. After a success, it runs on the reader lane. After a failure, whose
   /// code is `compacted`, `storage` or `stopped`, it may run before this method returns.
@@ -171,7 +171,9 @@ package final class NodeRuntime: Sendable {
         })
     }
     loop.subscriptions.requestPage(
-      .init(index: first, last: last, deadline: host.now + Self.entryTimeout, reply: promise),
+      .init(
+        index: first, last: .max, deadline: host.now + Self.entryTimeout, reply: promise,
+        wanted: last),
       context: loop)
   }
 

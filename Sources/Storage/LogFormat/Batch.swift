@@ -69,6 +69,62 @@ package struct BatchHeader: Hashable, Sendable {
 }
 
 extension BatchHeader {
+  /// The position of the entry table in the encoded batch.
+  package var tableRange: Range<Int> { Layout.bodyHeader + storedBytes..<bodyBytes }
+
+  fileprivate func verifyTable(_ table: Bytes) throws(FormatError) {
+    guard table.count == tableRange.count, CRC32C.checksum(table.span) == tableChecksum else {
+      throw FormatError(.badChecksum, "entry table checksum mismatch", at: tableRange.lowerBound)
+    }
+  }
+
+  /// Validates and decodes the batch's entry table.
+  package func rows(in table: Bytes) throws(FormatError) -> BatchRows {
+    try verifyTable(table)
+    let rows = BatchRows(table, firstTerm: firstTerm)
+    var total = 0
+    var term = firstTerm
+    for (i, row) in rows.enumerated() {
+      guard row.term >= term, i > 0 || row.term == firstTerm else {
+        throw FormatError(
+          .inconsistent, "entry terms in the batch are out of order",
+          at: tableRange.lowerBound + i * Layout.tableRow)
+      }
+      term = row.term
+      total += row.length
+    }
+    guard total == rawBytes else {
+      throw FormatError(
+        .inconsistent,
+        "payload sizes in the entry table total \(total) bytes, expected \(rawBytes)",
+        at: tableRange.lowerBound)
+    }
+    return rows
+  }
+
+  /// Reads the entries in `range` of an uncompressed batch, without the payloads of the others.
+  ///
+  /// - Parameters:
+  ///   - range: The entries to read, which must be in the batch.
+  ///   - read: Returns a range of the encoded batch, or fewer bytes if it is truncated.
+  /// - Throws: `FormatError` if the table or one of the entries fails its checksum.
+  package func entries(in range: ClosedRange<LogIndex>, read: (Range<Int>) throws -> Bytes) throws
+    -> [Entry]
+  {
+    precondition(codec == .none, "a compressed batch must be read as a whole")
+    let rows = try rows(in: read(tableRange))
+    let selected = Int(range.lowerBound - firstIndex)..<Int(range.upperBound - firstIndex) + 1
+    let start = rows[..<selected.lowerBound].reduce(Layout.bodyHeader) { $0 + $1.length }
+    let count = rows[selected].reduce(0) { $0 + $1.length }
+    let payloads = try read(start..<start + count)
+    guard payloads.count == count else { throw FormatError(.truncated, "batch is truncated") }
+    var reader = EntryReader(
+      self, rows, payloads: payloads, in: range, fromRow: selected.lowerBound)
+    var entries: [Entry] = []
+    while let entry = try reader.next() { entries.append(entry) }
+    return entries
+  }
+
   package var identity: BatchIdentity {
     BatchIdentity(checksum: checksum, payloadChecksum: payloadChecksum)
   }
@@ -176,47 +232,17 @@ package struct Batch: Sendable {
     bytes[Layout.bodyHeader..<Layout.bodyHeader + header.storedBytes]
   }
 
-  private var tableRange: Range<Int> {
-    Layout.bodyHeader + header.storedBytes..<header.bodyBytes
-  }
-
   /// Verifies the checksums of the stored payloads and the entry table without decoding either.
   package func verifyChecksums() throws(FormatError) {
     guard CRC32C.checksum(storedPayload.span) == header.payloadChecksum else {
       throw FormatError(.badChecksum, "batch payload checksum mismatch", at: Layout.bodyHeader)
     }
-    try verifyTable()
-  }
-
-  private func verifyTable() throws(FormatError) {
-    guard CRC32C.checksum(bytes[tableRange].span) == header.tableChecksum else {
-      throw FormatError(
-        .badChecksum, "entry table checksum mismatch", at: tableRange.lowerBound)
-    }
+    try header.verifyTable(bytes[header.tableRange])
   }
 
   /// Validates and returns the entry table. Succeeds even if the payloads are corrupt.
   package func rows() throws(FormatError) -> BatchRows {
-    try verifyTable()
-    let rows = BatchRows(bytes[tableRange], firstTerm: header.firstTerm)
-    var total = 0
-    var term = header.firstTerm
-    for (i, row) in rows.enumerated() {
-      guard row.term >= term, i > 0 || row.term == header.firstTerm else {
-        throw FormatError(
-          .inconsistent, "entry terms in the batch are out of order",
-          at: tableRange.lowerBound + i * Layout.tableRow)
-      }
-      term = row.term
-      total += row.length
-    }
-    guard total == header.rawBytes else {
-      throw FormatError(
-        .inconsistent,
-        "payload sizes in the entry table total \(total) bytes, expected \(header.rawBytes)",
-        at: tableRange.lowerBound)
-    }
-    return rows
+    try header.rows(in: bytes[header.tableRange])
   }
 
   /// Returns the terms of the entries starting at `index`, which must be in this batch.

@@ -9,12 +9,15 @@ package struct EntryReader: ~Copyable {
   /// The concatenated, uncompressed payloads.
   private let payloads: Bytes
   private let range: ClosedRange<LogIndex>
-  private var rowIndex = 0
+  private var rowIndex: Int
   private var offset = 0
 
+  /// Creates a reader. `payloads` starts with the payload of `fromRow`.
   init(
-    _ header: BatchHeader, _ rows: BatchRows, payloads: Bytes, in range: ClosedRange<LogIndex>
+    _ header: BatchHeader, _ rows: BatchRows, payloads: Bytes, in range: ClosedRange<LogIndex>,
+    fromRow: Int = 0
   ) {
+    rowIndex = fromRow
     (self.header, self.rows, self.payloads, self.range) = (header, rows, payloads, range)
   }
 

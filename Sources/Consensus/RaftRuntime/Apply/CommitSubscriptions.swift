@@ -15,6 +15,8 @@ final class CommitSubscriptions: @unchecked Sendable {
     /// The time at which to stop waiting for the first entry, or `nil` to wait indefinitely.
     let deadline: Duration?
     let reply: Reply<CommittedPage>
+    /// The last index that the caller needs. Later entries are included only if that is cheap.
+    var wanted = LogIndex.max
   }
 
   private static let pageBytesMax = 1 << 20
@@ -55,8 +57,8 @@ final class CommitSubscriptions: @unchecked Sendable {
     // A successful read replies from the lane, without returning to the event loop.
     host.execute(on: .reader) { [self] in
       do throws(LogError) {
-        let batches = try io.read(source, bytesMax: Self.pageBytesMax)
-        reply.succeed(try CommittedPage(batches, bytesMax: Self.pageBytesMax))
+        reply.succeed(
+          try io.readPage(source, through: request.wanted, bytesMax: Self.pageBytesMax))
       } catch {
         let error = error
         let isScheduled = host.execute { [self] in

@@ -7,6 +7,11 @@ package struct CommittedPage: Sendable {
   /// The index at which the next page starts.
   package private(set) var next: LogIndex = 0
 
+  /// Creates a page from consecutive entries, of which there must be at least one.
+  init(_ entries: [Entry]) {
+    (self.entries, next) = (entries.filter { $0.kind == .data }, entries.last!.index + 1)
+  }
+
   /// Decodes batches until their uncompressed size reaches `bytesMax`.
   init(_ batches: [StoredBatch], bytesMax: Int) throws(LogError) {
     var bytes = 0

@@ -166,6 +166,20 @@ final class NodeIO: Sendable {
     try source.read(bytesMax: bytesMax, in: directory, readerBatchCache)
   }
 
+  /// Reads a page for a subscriber that needs only the entries through `wanted`. Call this on the
+  /// reader lane.
+  func readPage(_ source: EntrySource, through wanted: LogIndex, bytesMax: Int) throws(LogError)
+    -> CommittedPage
+  {
+    if case .disk(let request) = source, wanted < .max,
+      let entries = request.readEntries(
+        through: wanted, bytesMax: bytesMax, in: directory, readerBatchCache)
+    {
+      return CommittedPage(entries)
+    }
+    return try CommittedPage(try read(source, bytesMax: bytesMax), bytesMax: bytesMax)
+  }
+
   /// Reads entries for the state machine. Call this on the state machine's lane.
   func readForApply(_ source: EntrySource, bytesMax: Int) throws(LogError) -> [StoredBatch] {
     // Free the cached batch offsets once the entries come from memory. The offsets are needed only

@@ -346,6 +346,27 @@ package struct BatchReader {
     }
   }
 
+  /// Returns the entries in `range` from the batch at `location`, and reads as little else as
+  /// possible. A compressed batch must be read whole, so its entries through `lastIfWhole` are
+  /// returned as well.
+  package mutating func sparseEntries(
+    at location: BatchLocation, in range: ClosedRange<LogIndex>, lastIfWhole: LogIndex
+  ) throws(RecoveryError) -> [Entry] {
+    try withErrorContext(range, at: location) { reader in
+      let frame = try reader.frame(at: location)
+      let body = location.offset + Layout.frameHeader
+      let prefix = try reader.window.bytes(body..<body + Layout.bodyHeader)
+      let header = try BatchHeader(decoding: prefix.span)
+      guard header.codec == .none else {
+        return try reader.batch(at: location).entries(in: range.lowerBound...lastIfWhole)
+      }
+      try reader.validate(header, of: frame, at: location)
+      return try header.entries(in: range) {
+        try reader.window.bytes(body + $0.lowerBound..<body + $0.upperBound)
+      }
+    }
+  }
+
   /// Runs `body` and converts its errors to `RecoveryError`, adding the affected range to decoding
   /// errors.
   private mutating func withErrorContext<T>(
@@ -382,30 +403,41 @@ package struct BatchReader {
   ///
   /// - Throws: `StorageError` if the read fails, or `FormatError` if a check fails.
   private mutating func batch(at location: BatchLocation) throws -> Batch {
-    let page = try window.bytes(location.offset..<location.offset + Layout.page)
-    let frame = try Frame(decoding: page.span, seed: seed)
-    guard frame.ordinal == location.ordinal else {
-      throw FormatError(
-        .inconsistent, "found frame \(frame.ordinal), expected frame \(location.ordinal)")
-    }
+    let frame = try frame(at: location)
     let bytes = try window.bytes(location.offset..<location.offset + frame.extent)
     // Only the body must be complete. Missing padding is harmless.
     guard bytes.count >= Layout.frameHeader + frame.bodyBytes else {
       throw FormatError(.truncated, "file ends in the middle of a batch")
     }
     let batch = try Batch(bytes[Layout.frameHeader..<Layout.frameHeader + frame.bodyBytes])
-    guard batch.header.checksum == frame.bodyChecksum, batch.header.group == header.group else {
+    try validate(batch.header, of: frame, at: location)
+    return batch
+  }
+
+  private mutating func frame(at location: BatchLocation) throws -> Frame {
+    let page = try window.bytes(location.offset..<location.offset + Layout.page)
+    let frame = try Frame(decoding: page.span, seed: seed)
+    guard frame.ordinal == location.ordinal else {
+      throw FormatError(
+        .inconsistent, "found frame \(frame.ordinal), expected frame \(location.ordinal)")
+    }
+    return frame
+  }
+
+  private func validate(_ batch: BatchHeader, of frame: Frame, at location: BatchLocation)
+    throws(FormatError)
+  {
+    guard batch.checksum == frame.bodyChecksum, batch.group == header.group else {
       throw FormatError(.inconsistent, "batch header does not match its frame or segment")
     }
     // The stored batch must cover the expected range, but may contain additional entries.
-    let first = batch.header.firstIndex + LogIndex(frame.skip)
-    guard first <= location.firstIndex, batch.header.lastIndex >= location.lastIndex else {
+    let first = batch.firstIndex + LogIndex(frame.skip)
+    guard first <= location.firstIndex, batch.lastIndex >= location.lastIndex else {
       throw FormatError(
         .inconsistent,
-        "batch contains \(RangeFormat.entries(first, batch.header.lastIndex)), expected "
+        "batch contains \(RangeFormat.entries(first, batch.lastIndex)), expected "
           + "\(RangeFormat.entries(location.firstIndex, location.lastIndex))")
     }
-    return batch
   }
 }
 

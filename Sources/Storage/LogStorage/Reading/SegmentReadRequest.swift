@@ -86,6 +86,57 @@ package struct SegmentReadRequest: Sendable {
     }
   }
 
+  /// Reads the entries through `wanted`, or fewer if they exceed `bytesMax`, without the rest of
+  /// their batches. A compressed batch yields all of its remaining entries.
+  ///
+  /// Use this method for random access, where a batch can be many times larger than the entries.
+  ///
+  /// - Returns: `nil` if the first entry cannot be read. Call `read` to learn why.
+  package func readEntries(
+    through wanted: LogIndex, bytesMax: Int, in directory: any StorageDirectory,
+    _ cache: BatchIndexCache
+  ) -> [Entry]? {
+    guard let file = try? directory.open(record.fileName, .read),
+      let all = try? locations(in: file, cache)
+    else { return nil }
+    let start = all.partitioningIndex { $0.lastIndex >= first }
+    let batches = all[start...].prefix { $0.firstIndex <= min(wanted, last) }
+    // Read many small batches with few system calls.
+    let span = (batches.last?.offset ?? 0) - (batches.first?.offset ?? 0) + Layout.page
+    let windowBytes = span <= 4 * Layout.page * batches.count ? min(span, bytesMax) : Layout.page
+    guard var reader = try? BatchReader(file, header: header, path: "", windowBytes: windowBytes)
+    else { return nil }
+    var (entries, bytes) = ([Entry](), 0)
+    for location in batches where bytes < bytesMax {
+      let (next, end) = (first + LogIndex(entries.count), min(last, location.lastIndex))
+      guard location.firstIndex <= next, next <= min(wanted, end),
+        let found = try? reader.sparseEntries(
+          at: location, in: next...min(wanted, end), lastIfWhole: end),
+        let final = found.last, isCurrent(term: final.term, at: final.index)
+      else { break }
+      entries += found
+      bytes += found.reduce(Layout.page) { $0 + $1.payload.count }
+    }
+    return entries.isEmpty ? nil : entries
+  }
+
+  /// Returns `false` for an entry that has been replaced. A scan that missed a damaged truncation
+  /// frame lists such entries.
+  private func isCurrent(term: @autoclosure () -> Term?, at index: LogIndex) -> Bool {
+    record.end?.termRuns.last { $0.firstIndex <= index }.map { $0.term == term() } ?? true
+  }
+
+  private func locations(in file: any StorageFile, _ cache: BatchIndexCache) throws
+    -> [BatchLocation]
+  {
+    try batches
+      ?? cache.batches(of: record) {
+        // After a read error, the index still locates the other batches. A read that starts at an
+        // omitted batch fails and clears the cache.
+        try SegmentIndex.load(record, header: header, from: file).batches
+      }
+  }
+
   /// Returns the consecutive intact entries at the start of the requested range, re-encoded as one
   /// batch, or `nil` if there are none or the request does not allow it.
   private func salvage(in directory: any StorageDirectory) throws -> StoredBatch? {
@@ -105,13 +156,7 @@ package struct SegmentReadRequest: Sendable {
   private func read(
     _ bytesMax: Int, _ file: any StorageFile, _ path: String, _ cache: BatchIndexCache
   ) throws -> [StoredBatch] {
-    let batches =
-      try batches
-      ?? cache.batches(of: record) {
-        // After a read error, the index still locates the other batches. A read that starts at an
-        // omitted batch fails and clears the cache.
-        try SegmentIndex.load(record, header: header, from: file).batches
-      }
+    let batches = try locations(in: file, cache)
     var reader = try BatchReader(
       file, header: header, path: "\(path)/\(record.fileName)",
       windowBytes: min(1 << 20, max(64 << 10, bytesMax)))
@@ -144,12 +189,13 @@ package struct SegmentReadRequest: Sendable {
       bytes += batch.bytes.count
       if bytes > bytesMax, !result.isEmpty { break }
       let indices = max(first, location.firstIndex)...min(last, location.lastIndex)
-      // A scan that missed a damaged truncation frame lists entries that were since replaced.
-      if let run = record.end?.termRuns.last(where: { $0.firstIndex <= indices.upperBound }) {
-        guard batch.header.indices.contains(indices.upperBound),
-          (try? batch.termRuns(from: indices.upperBound))?.first?.term == run.term
-        else { break }
-      }
+      let end = indices.upperBound
+      guard
+        isCurrent(
+          term: batch.header.indices.contains(end)
+            ? try? batch.termRuns(from: end).first?.term : nil,
+          at: end)
+      else { break }
       result.append(StoredBatch(batch, indices))
       next = indices.upperBound + 1
     }
