@@ -11,9 +11,11 @@ package import LogFormat
 ///          0     4  magic "\nKR:"
 ///          4     1  version: 1
 ///          5     8  the applied index at which the records were selected
-///         13        for each stream: key, record count (u32), then the ID and body of each record
+///         13        for each stream: key, record count (u16), then the ID and body of each record
 ///
-/// A key or a body is a u32 length followed by the bytes. The IDs of a stream ascend.
+/// A key or a body is a u32 length followed by the bytes. The IDs of a stream ascend. The
+/// payload for one record is no larger than any transaction that can have appended it, so every
+/// record fits in an entry.
 ///
 /// A record is moved only if it is still live and is stored at or before the index in the entry. A
 /// record that was stored later is either a newer copy, or another record with the same ID.
@@ -62,10 +64,10 @@ package struct Relocation: Sendable {
     writer.u64(appliedIndex)
     var rest = sorted[...]
     while let stream = rest.first?.0.stream {
-      let run = rest.prefix { $0.0.stream == stream }
+      let run = rest.prefix(Int(UInt16.max)).prefix { $0.0.stream == stream }
       rest = rest.dropFirst(run.count)
       writer.byteString(keys[stream])
-      writer.u32(UInt32(run.count))
+      writer.u16(UInt16(run.count))
       for (item, body) in run {
         writer.streamID(item.record.id)
         writer.u32(UInt32(body.count))
@@ -99,7 +101,7 @@ package struct CommittedRelocation: Sendable {
     while reader.remaining > 0 {
       let key = try reader.byteString()
       var moves: [Move] = []
-      for _ in 0..<(try reader.u32()) {
+      for _ in 0..<(try reader.u16()) {
         let (id, size) = (try reader.streamID(), try reader.u32())
         guard id > moves.last?.id ?? .min else {
           throw FormatError(.inconsistent, "relocated IDs do not ascend", at: reader.offset)
