@@ -1,0 +1,224 @@
+"""Stream records are stored in the log, whose space returns when they are trimmed."""
+
+import contextlib
+import random
+
+import pytest
+import redis
+
+from harness.cluster import Node, client_addresses
+from harness.faults import flip_bits
+from harness.process import TIMEOUT, raftlog
+from harness.resp import Connection, encode
+
+MIB = 1 << 20
+RECORD_BYTES = 32 << 10
+
+
+def body(key, number):
+    """An incompressible value that starts with a searchable label."""
+    label = f"<{key}:{number}>".encode()
+    return label + random.Random(label).randbytes(RECORD_BYTES - len(label))
+
+
+def count(size):
+    return size // RECORD_BYTES
+
+
+def client(node):
+    options = {"protocol": 2, "socket_timeout": TIMEOUT, "retry": None}
+    return contextlib.closing(redis.Redis(node.host, node.client_port, **options))
+
+
+def try_append(node, key, numbers, **options):
+    """Appends records with the IDs `number-0`. Returns whether the last one is in the stream."""
+    with client(node) as connection:
+        pipeline = connection.pipeline(transaction=False)
+        for number in numbers:
+            pipeline.xadd(key, {"v": body(key, number)}, id=number, approximate=False, **options)
+        replies = pipeline.execute(raise_on_error=False)
+    return all(isinstance(reply, bytes) or "equal or smaller" in str(reply) for reply in replies)
+
+
+def append(node, key, last, batch=16, **options):
+    """Appends the records 1 to `last`, and retries after elections."""
+    for first in range(1, last + 1, batch):
+        numbers = range(first, min(first + batch, last + 1))
+        node.cluster.wait_until(
+            lambda numbers=numbers: try_append(node, key, numbers, **options), "an append"
+        )
+
+
+def check(node, key, numbers):
+    """Checks that the stream consists of exactly these records."""
+    with client(node) as connection:
+        records = node.cluster.retry_on_election(lambda: connection.xrange(key))
+    assert [id for id, _ in records] == [b"%d-0" % number for number in numbers]
+    wrong = [n for n, (_, fields) in zip(numbers, records) if fields != {b"v": body(key, n)}]
+    assert not wrong
+
+
+def directory_bytes(node):
+    total = 0
+    for file in node.log.path.iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            total += file.stat().st_size
+    return total
+
+
+def wait_for_directories(cluster, size):
+    cluster.wait_until(
+        lambda: all(directory_bytes(node) < size for node in cluster),
+        f"all directories are smaller than {size // MIB} MiB",
+    )
+
+
+def relocated(cluster):
+    return sum(node.metric("raftlog_relocated_records_total") for node in cluster.running)
+
+
+def corrupt(node, key, number):
+    data = body(key, number)[:64]
+    file = next(file for file in node.log.segments() if data in file.read_bytes())
+    flip_bits(file, file.read_bytes().index(data) + 40)
+
+
+@pytest.mark.parametrize("kept", [10, 0])
+def test_trimming_frees_the_disks_of_an_idle_cluster(cluster, kept):
+    cluster.start("--log-max", "96MiB")
+    last = count(48 * MIB)
+    append(cluster.leader(), "s", last)
+    cluster.converge()
+    assert all(directory_bytes(node) > 48 * MIB for node in cluster)
+    cluster.wait_until(lambda: cluster[1].try_call("XTRIM", "s", "MAXLEN", kept), "a trim")
+    wait_for_directories(cluster, 28 * MIB)
+    for node in cluster:
+        check(node, "s", range(last - kept + 1, last + 1))
+    cluster.stop_and_verify()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "traffic", "cap", "bound"),
+    [
+        pytest.param(["--log-max", "128MiB"], 160 * MIB, 4 * MIB, 96 * MIB, id="small"),
+        pytest.param([], 5 * 10**9, 10**8, 10**9, id="5GB", marks=pytest.mark.extended),
+    ],
+)
+def test_old_record_does_not_keep_the_traffic_of_a_capped_stream(
+    cluster, arguments, traffic, cap, bound
+):
+    cluster.start(*arguments)
+    leader = cluster.leader()
+    append(leader, "old", 1)
+    last = count(traffic) // 32 * 32
+    for first in range(1, last, 32):
+        numbers = range(first, first + 32)
+        cluster.wait_until(
+            lambda numbers=numbers: try_append(leader, "s", numbers, maxlen=count(cap)), "an append"
+        )
+        assert max(map(directory_bytes, cluster)) < bound
+    assert 0 < relocated(cluster) < last / 4
+    cluster.stop_and_verify()
+    for node in cluster:
+        node.start()
+    for node in cluster:
+        cluster.wait_until_ready()
+        check(node, "old", [1])
+        check(node, "s", range(last - count(cap) + 1, last + 1))
+
+
+def test_new_follower_receives_the_retained_records(cluster):
+    cluster.start("--log-max", "64MiB")
+    leader, follower = cluster.leader(), cluster.follower()
+    append(leader, "gone", count(8 * MIB))
+    append(leader, "s", count(16 * MIB))
+    leader.call("DEL", "gone")
+    cluster.wait_until(
+        lambda: all(node.metric(r'raftlog_index(?=.*"first")') > 1 for node in cluster),
+        "the logs are compacted",
+    )
+    new = Node(cluster, 4)
+    new.start("--join", leader.peer_address, peers=[new])
+    cluster.nodes.append(new)
+    raftlog("members", "replace", follower.id, new.member, "--at", client_addresses(cluster))
+    follower.stop()
+    cluster.nodes.remove(follower)
+    cluster.wait_until_ready()
+    check(new, "s", range(1, count(16 * MIB) + 1))
+    cluster.stop_and_verify()
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_corrupt_record_is_repaired_when_it_is_read(cluster, role):
+    cluster.start("--scrub-every", "off")
+    last = count(24 * MIB)
+    append(cluster.leader(), "s", last)
+    cluster.converge()
+    node = cluster.leader() if role == "leader" else cluster.follower()
+    corrupt(node, "s", 5)
+    check(node, "s", range(1, last + 1))
+    cluster.wait_until(lambda: node.metric("raftlog_repaired_files_total") == 1, "the repair")
+    cluster.stop_and_verify()
+
+
+def test_single_node_reports_a_corrupt_record(cluster):
+    cluster.start("--scrub-every", "off", size=1)
+    node, last = cluster[1], count(24 * MIB)
+    append(node, "s", last)
+    corrupt(node, "s", 5)
+    with pytest.raises(redis.ResponseError, match="^IOERR .*checksum mismatch"):
+        node.call("XRANGE", "s", 5, 5)
+    assert node.metric("raftlog_corrupt_files_total") == 1
+    node.call("XTRIM", "s", "MINID", 100)
+    check(node, "s", range(100, last + 1))
+
+
+def test_slow_reader_receives_records_that_are_trimmed_during_its_reply(cluster):
+    cluster.start("--log-max", "96MiB", size=1)
+    node, last = cluster[1], count(48 * MIB)
+    append(node, "s", last)
+    with Connection(node.client_port) as reader:
+        reader.send(encode(b"XRANGE", b"s", b"-", b"+"))
+        assert reader.reader.readline() == b"*%d\r\n" % last
+        assert node.call("DEL", "s") == 1
+        for _ in range(2):
+            node.call("INCR", "n")
+            node.call("RAFT", "SNAPSHOT")
+        for number in range(1, last + 1):
+            id = b"%d-0" % number
+            expected = b"*2\r\n$%d\r\n%s\r\n" % (len(id), id) + encode(b"v", body("s", number))
+            is_correct = reader.read_reply() == expected
+            assert is_correct, f"record {number} differs"
+        wait_for_directories(cluster, 28 * MIB)
+
+
+def fill_and_recover(cluster, old_bytes, *deletion):
+    """Fills the log after an old stream, deletes the new stream and writes as much again."""
+    node = cluster.follower()
+    append(node, "old", count(old_bytes))
+    with client(node) as connection, pytest.raises(redis.ResponseError, match="^MISCONF"):
+        for number in range(1, 100_000):
+            try:
+                connection.xadd("s", {"v": body("s", number)}, id=number)
+            except redis.ResponseError as error:
+                if str(error).startswith("MISCONF"):
+                    raise
+    assert number > count(8 * MIB)
+    cluster.wait_until(lambda: node.try_call(*deletion) is not None, "the deletion")
+    append(node, "new", number // 2, batch=1)
+    assert relocated(cluster) >= count(old_bytes)
+    for node in cluster:
+        check(node, "old", range(1, count(old_bytes) + 1))
+    cluster.stop_and_verify()
+
+
+@pytest.mark.parametrize("old_bytes", [RECORD_BYTES, 20 * MIB])
+def test_trimming_frees_a_full_quota_after_an_old_stream(cluster, old_bytes):
+    cluster.start("--log-max", "48MiB")
+    fill_and_recover(cluster, old_bytes, "XTRIM", "s", "MAXLEN", 1)
+
+
+def test_deleting_frees_full_disks_after_an_old_stream(network):
+    network.create(volume_bytes=56 << 20)
+    network.start()
+    fill_and_recover(network, 20 * MIB, "DEL", "s")
