@@ -38,8 +38,7 @@ extension StreamAppend {
       guard arguments.consumeKeyword("NOMKSTREAM") else { break }
       createsStream = false
     }
-    guard !arguments.isAtEnd else { throw .arity("xadd") }
-    idSpecifier = try IDSpecifier(arguments.next())
+    idSpecifier = arguments.isAtEnd ? .automatic : try IDSpecifier(arguments.next())
     trim = try options.finish()
     body = Body(range: arguments.restInPayload)
     guard !arguments.isAtEnd, arguments.remaining.isMultiple(of: 2) else { throw .arity("xadd") }
