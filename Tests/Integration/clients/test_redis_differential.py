@@ -1,9 +1,10 @@
-"""Sends random commands, many of them invalid, to Redis and to a node, and compares the replies.
+"""Sends the same commands to Redis 7.0 and to a cluster, and compares the replies.
 
-Docs/Guides/Redis.md lists the intended differences. The generator omits approximate trimming (`~`).
+Docs/Guides/Redis.md lists the intended differences.
 """
 
 import contextlib
+import io
 import shutil
 
 import pytest
@@ -11,85 +12,187 @@ import pytest
 from harness import resp
 from harness.cluster import HOST, free_port
 from harness.process import spawn, wait_until
+from harness.redis_commands import COMMANDS, Generator, name_of
 
-KEYS = [b"", *b"a b s t".split()]
-VALUES = [b"", *b"1 -5 abc 9223372036854775807 -9223372036854775808 1.5 01x 0 10".split()]
-IDS = [
-    b"",
-    *b"0 0-0 0-1 1 1-1 2-* 5 5-3 - + (1 (5-3 (- x 5- 1-2-3 (0-0 $ > 7-0 8 9-9".split(),
-    b"18446744073709551615",
-    b"18446744073709551615-18446744073709551615",
-]
-OPTIONS = b"NX XX GET MAXLEN MINID = LIMIT COUNT STREAMS NOMKSTREAM ASYNC SYNC GROUP NOACK".split()
-COUNTS = b"0 1 2 3 -1 x 100".split()
-# Repeated names are chosen more often. NOPE is an unknown command. ANY is replaced by a real
-# command with arbitrary arguments.
-NAMES = (
-    b"GET SET SET GETSET SETNX DEL EXISTS INCR DECR INCRBY DECRBY APPEND STRLEN MGET MSET TYPE "
-    b"DBSIZE FLUSHALL XADD XADD XADD XADD XLEN XRANGE XRANGE XREVRANGE XREAD XREAD XTRIM MULTI "
-    b"EXEC DISCARD ECHO PING NOPE ANY"
-).split()
+pytestmark = pytest.mark.needs("redis-check-rdb")
 
 
-class CommandGenerator:
-    def __init__(self, rng):
-        self.rng = rng
-        self.timestamp = 0
+class Time:
+    """A time or duration. It equals those within ten minutes, since the servers run in turn."""
 
-    def some(self, choices, low, high):
-        return self.rng.choices(choices, k=self.rng.randint(low, high))
+    def __init__(self, reply, units_per_second=1000):
+        self.value, self.tolerance = int(reply[1:]), 600 * units_per_second
 
-    def new_id(self):
-        """A stream ID that is usually greater than the previous one."""
-        self.timestamp += self.rng.choice([0, 1, 1, 1])
-        return b"%d-%d" % (self.timestamp, self.rng.choice([0, 0, 1, 2]))
+    def __eq__(self, other):
+        tolerance = self.tolerance if min(self.value, other.value) >= 0 else 0
+        return abs(self.value - other.value) <= tolerance
 
-    def trim_options(self):
-        one = self.rng.choice
-        options = []
-        for _ in range(one([0, 0, 1, 1, 1, 2])):
-            options += [one([b"MAXLEN", b"MINID"]), *one([[], [], [b"="]]), one(COUNTS + IDS)]
-        return options + ([b"LIMIT", one(COUNTS)] if self.rng.random() < 0.05 else [])
+    def __repr__(self):
+        return f"about {self.value}"
 
-    def command(self):
-        name = self.rng.choice(NAMES)
-        if name == b"FLUSHALL" and self.rng.random() < 0.8:  # Let data accumulate.
-            return self.command()
-        if name == b"ANY":
-            name = self.rng.choice(b"SET XADD XTRIM XREAD XRANGE MSET".split())
-            return [name, *self.some(KEYS + VALUES + IDS + OPTIONS, 0, 7)]
-        return [name, *self.arguments(name)]
 
-    def arguments(self, name):
-        one, some, randint = self.rng.choice, self.some, self.rng.randint
-        if name in (b"GET", b"INCR", b"DECR", b"STRLEN", b"TYPE", b"XLEN"):
-            return [one(KEYS)]
-        if name == b"SET":
-            return [one(KEYS), one(VALUES), *some(b"NX XX GET get nx".split(), 0, 3)]
-        if name in (b"GETSET", b"SETNX", b"INCRBY", b"DECRBY", b"APPEND"):
-            return [one(KEYS), one(VALUES)]
-        if name in (b"DEL", b"EXISTS", b"MGET"):
-            return some(KEYS, 1, 4)
-        if name == b"MSET":
-            return [one(VALUES if i % 2 else KEYS) for i in range(randint(1, 6))]
-        if name == b"FLUSHALL":
-            return one([[], [b"ASYNC"], [b"x"]])
-        if name == b"XADD":
-            options = one([[], [], [b"NOMKSTREAM"]]) + self.trim_options()
-            entry_id = one([self.new_id(), self.new_id(), self.new_id(), one(IDS)])
-            return [one(KEYS), *options, entry_id, *some(VALUES, one([2, 2, 2, 4, 1, 3]), 4)]
-        if name in (b"XRANGE", b"XREVRANGE"):
-            options = one([[], [], [b"COUNT", one(COUNTS)], [b"COUNT"], [one(VALUES)]])
-            return [one(KEYS), one(IDS), one(IDS), *options]
-        if name == b"XREAD":
-            keys = some(KEYS, 1, 3)
-            ids = [one([one(IDS), b"%d-0" % randint(0, self.timestamp + 1)]) for _ in keys]
-            return [*one([[], [], [b"COUNT", one(COUNTS)]]), b"STREAMS", *keys, *ids]
-        if name == b"XTRIM":
-            return [one(KEYS), *self.trim_options(), *one([[], [], [], [one(VALUES)]])]
-        if name in (b"ECHO", b"PING", b"NOPE"):
-            return some(VALUES, 0, 2)
-        return []
+def parse(reader):
+    """Decodes a reply without losing its types.
+
+    A scalar is a string that starts with its type prefix. An aggregate is a list that starts with
+    its type prefix.
+    """
+    line = reader.readline()[:-2].decode("latin-1")
+    if line[0] in "+-:_" or (count := int(line[1:])) < 0:
+        return line if line[0] != "$" else "_$"
+    if line[0] in "$=":
+        return line[0] + reader.read(count + 2)[:-2].decode("latin-1")
+    return [line[0], *(parse(reader) for _ in range(count * (2 if line[0] == "%" else 1)))]
+
+
+def is_error(reply):
+    return reply[0] == "-"
+
+
+def fields(reply):
+    return dict(zip(reply[1::2], reply[2::2]))
+
+
+def replace(reply, field, function):
+    position = reply.index("$" + field) + 1
+    reply[position] = function(reply[position])
+
+
+def normalize(command, reply):
+    """Replaces the parts of a reply that depend on the clock or on the implementation."""
+    name = name_of(command)
+    if is_error(reply):
+        return reply
+    if name in ("TTL", "EXPIRETIME"):
+        return Time(reply, units_per_second=1)
+    if name in ("PTTL", "PEXPIRETIME"):
+        return Time(reply)
+    if name.endswith(" HELP"):
+        return {line[0] for line in reply}
+    if name == "KEYS":
+        return sorted(reply)
+    if name == "SCAN":
+        is_complete = command[1:4] == ["0", "COUNT", "1000"] and "COUNT" not in command[4:]
+        return [reply[1], sorted(reply[2])] if is_complete else len(reply)
+    if name == "XPENDING" and len(command) > 3:
+        for entry in reply[1:]:
+            entry[3] = Time(entry[3])
+    if name == "XINFO CONSUMERS":
+        for consumer in reply[1:]:
+            replace(consumer, "idle", Time)
+    if name == "XINFO STREAM":
+        for field in ("radix-tree-keys", "radix-tree-nodes"):
+            replace(reply, field, lambda number: number[0])
+        for group in fields(reply)["$groups"][1:] if len(command) > 3 else []:
+            for entry in fields(group)["$pending"][1:]:
+                entry[3] = Time(entry[3])
+            for consumer in fields(group)["$consumers"][1:]:
+                replace(consumer, "seen-time", Time)
+                for entry in fields(consumer)["$pending"][1:]:
+                    entry[2] = Time(entry[2])
+    return reply
+
+
+class Client(resp.Connection):
+    def __init__(self, port, protocol=2):
+        super().__init__(port)
+        self.queued = []
+        assert not is_error(self.ask("HELLO", str(protocol)))
+
+    def pipeline(self, commands):
+        encoded = ([argument.encode("latin-1") for argument in command] for command in commands)
+        self.send(b"".join(resp.encode(*command) for command in encoded))
+        return [parse(io.BytesIO(self.read_reply())) for _ in commands]
+
+    def ask(self, *command):
+        return self.pipeline([command])[0]
+
+    def results(self, commands):
+        """Yields each command with its reply. The commands of a transaction follow their EXEC."""
+        for command, reply in zip(commands, self.pipeline(commands)):
+            if reply == "+QUEUED":
+                self.queued.append(command)
+                yield ["QUEUE", *command], reply
+            elif name_of(command) == "EXEC" and isinstance(reply, list):
+                yield command, f":{len(reply) - 1}"
+                yield from zip(self.queued, reply[1:])
+            else:
+                yield command, reply
+            if name_of(command) == "MULTI" and reply == "+OK":
+                self.queued = []
+
+
+def run(scenario, ports, protocol):
+    """Runs a scenario on an empty keyspace, and returns each command with its normalized reply."""
+    with Client(ports[0], protocol) as first, Client(ports[1], protocol) as second:
+        assert first.ask("FLUSHALL") == "+OK"
+        return [
+            (command, normalize(command, reply))
+            for client, pipeline in scenario
+            for command, reply in (first, second)[client].results(pipeline)
+        ]
+
+
+def reply_if_keys_exist(redis_port, command):
+    """Redis's reply when every argument names a key of the right type, and a group."""
+    if name_of(command) == "GETEX":
+        setup = [["SET", key, "v"] for key in command]
+    else:
+        setup = [["XGROUP", "CREATE", k, g, "0", "MKSTREAM"] for k in command for g in command]
+    with Client(redis_port) as redis:
+        return redis.pipeline([["FLUSHALL"], *setup, command])[-1]
+
+
+def first_difference(from_redis, from_cluster, redis_port):
+    for number, ((command, expected), (_, actual)) in enumerate(zip(from_redis, from_cluster)):
+        if type(actual) is type(expected) and actual == expected:
+            continue
+        # These commands look up the key first in Redis, and check their arguments first in raftlog.
+        checks_late = ("XACK", "XCLAIM", "XDEL", "XGROUP", "XINFO", "XREAD", "XREADGROUP", "GETEX")
+        if not (
+            command[0].upper() in checks_late
+            and is_error(actual)
+            and actual == reply_if_keys_exist(redis_port, command)
+            and not actual.startswith("-BUSYGROUP")
+        ):
+            return number
+    return None
+
+
+def features(command, reply):
+    """Yields the name of a command that had a result, and the rare states that its reply shows."""
+    name = name_of(command)
+    if isinstance(reply, Time):
+        yield from [name] if reply.value > 0 else []
+    elif name == "EXEC" and reply in ("*-1", "_"):
+        yield "a watched key changed"
+    elif name == "XAUTOCLAIM" and not is_error(reply):
+        yield from [name] if reply[2][1:] else []
+        yield from ["XAUTOCLAIM found a deleted record"] if reply[3][1:] else []
+        yield from ["XAUTOCLAIM returned a cursor"] if reply[1] != "$0-0" else []
+    elif name == "XPENDING" and len(command) == 3:
+        if not is_error(reply) and isinstance(reply[4], list) and len(reply[4]) > 2:
+            yield "several consumers had pending records"
+    elif reply not in (":0", "_", "_$", "*-1", ["*"]) and not str(reply).startswith("-"):
+        yield name
+        if name == "XREADGROUP" and ("'*-1'" in str(reply) or "'_'" in str(reply)):
+            yield "a pending record was deleted"
+        if name == "XINFO GROUPS" and any(fields(g)["$lag"][0] == "_" for g in reply[1:]):
+            yield "the lag was unknown"
+        if name == "XINFO STREAM" and "about" in str(reply):
+            yield "XINFO STREAM listed consumers"
+
+
+FEATURES = {
+    *(name for name in COMMANDS if name != "NOPE"),
+    "a watched key changed",
+    "XAUTOCLAIM found a deleted record",
+    "XAUTOCLAIM returned a cursor",
+    "several consumers had pending records",
+    "a pending record was deleted",
+    "the lag was unknown",
+    "XINFO STREAM listed consumers",
+}
 
 
 @pytest.fixture
@@ -99,7 +202,7 @@ def redis_port():
     # Debian's redis-tools has no redis-server, but redis-check-rdb is the same executable, which
     # selects its mode by argv[0].
     executable = shutil.which("redis-server") or shutil.which("redis-check-rdb")
-    settings = ["--bind", HOST, "--port", port, "--save", "", "--appendonly", "no"]
+    settings = ["--bind", HOST, "--port", port, "--save", "", "--appendonly", "no", "--hz", 500]
     spawn("redis-server", *settings, executable=executable, stdout="redis.stderr")
 
     def is_ready():
@@ -110,36 +213,70 @@ def redis_port():
     return port
 
 
-def replies(port, pipelines):
-    with resp.Connection(port) as client:
-        assert client.call(b"FLUSHALL") == b"+OK\r\n"
-        for pipeline in pipelines:
-            client.send(b"".join(resp.encode(*command) for command in pipeline))
-            yield from (client.read_reply() for _ in pipeline)
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_random_commands_get_the_same_replies_as_from_redis(
+    cluster, redis_port, rng, scale, protocol
+):
+    def compare():
+        ports = [node.client_port for node in nodes]
+        from_cluster = run(scenario, ports, protocol)
+        if (number := first_difference(from_redis, from_cluster, redis_port)) is not None:
+            print(*from_redis[:number], sep="\n")
+            assert from_cluster[number] == from_redis[number]
 
-
-@pytest.mark.needs("redis-check-rdb")
-def test_random_commands_get_the_same_replies_as_from_redis(cluster, redis_port, rng, scale):
-    generator, pipelines, commands = CommandGenerator(rng), [], []
-    while len(commands) < scale(5_000, extended=20_000):
-        pipelines.append([generator.command() for _ in range(rng.randint(1, 60))])
-        commands += pipelines[-1]
-    from_redis = list(replies(redis_port, pipelines))
-
-    def check():
-        from_node = list(replies(cluster.follower().client_port, pipelines))
-        xread_is_queued = False
-        for number, (command, expected, actual) in enumerate(zip(commands, from_redis, from_node)):
-            may_differ = False
-            if command[0] == b"XREAD":
-                # Redis accepts the ID `+` only since version 7.4. Also, if a command has two
-                # errors, Redis and the node may each report a different one.
-                may_differ = b"+" in command or expected[:1] == actual[:1] == b"-"
-                xread_is_queued |= actual == b"+QUEUED\r\n"
-            elif command[0] in (b"EXEC", b"DISCARD"):
-                # The reply to EXEC contains the replies to the queued commands.
-                may_differ, xread_is_queued = xread_is_queued, False
-            assert may_differ or actual == expected, f"command {number}: {command}"
-
-    cluster.start().retry_on_election(check)
+    cluster.start()
+    commands, missing = 0, set(FEATURES)
+    while commands < scale(8_000, extended=100_000) or missing:
+        assert commands < 200_000, f"the generator does not reach {missing}"
+        scenario, nodes = Generator(rng).scenario(400), rng.choices(cluster.nodes, k=2)
+        from_redis = run(scenario, [redis_port] * 2, protocol)
+        cluster.retry_on_election(compare)
+        commands += sum(len(pipeline) for _, pipeline in scenario)
+        missing -= {feature for result in from_redis for feature in features(*result)}
     cluster.stop_and_verify()
+
+
+def scan(client, *options):
+    """The keys of a complete iteration."""
+    keys, cursor = set(), "0"
+    while True:
+        _, cursor, (_, *page) = client.ask("SCAN", cursor.lstrip("$"), *options)
+        keys.update(page)
+        if cursor == "$0":
+            return keys
+
+
+def test_patterns_select_the_same_keys_as_in_redis(cluster, redis_port, rng, scale):
+    def text(alphabet, length):
+        return "".join(rng.choices(alphabet, k=rng.randint(0, length)))
+
+    # In Redis, `**` does not match the empty key.
+    keys = sorted({text("aaabbcA*?[]^-\\", 4) for _ in range(500)} - {""})
+    setup = [rng.choice([["SET", key, "v"], ["XADD", key, "1", "f", "v"]]) for key in keys]
+    parts = [*"aabc**??[]^-\\", "[a-c]", "[c-a]", "[^a]", "[\\]]", "[a-]", "\\*"]
+    with Client(redis_port) as redis, Client(cluster.start(size=1)[1].client_port) as node:
+        assert node.pipeline(setup) == redis.pipeline(setup)
+        for _ in range(scale(1000, extended=20_000)):
+            pattern = text(parts, 5)
+            assert sorted(node.ask("KEYS", pattern)) == sorted(redis.ask("KEYS", pattern)), pattern
+        for _ in range(scale(30, extended=300)):
+            options = rng.choice([[], ["COUNT", "1"], ["COUNT", "37"], ["COUNT", "5000"]])
+            options += rng.choice([[], ["MATCH", text(parts, 2) + "*"]])
+            options += rng.choice([[], ["TYPE", "string"], ["TYPE", "stream"]])
+            assert scan(node, *options) == scan(redis, *options), options
+
+
+def test_command_describes_the_same_arity_and_keys_as_in_redis(cluster, redis_port, rng):
+    def description(client, name):
+        _, (_, name, arity, flags, first, last, step, *_) = client.ask("COMMAND", "INFO", name)
+        return name, arity, {"+write", "+readonly"} & set(flags), first, last, step
+
+    with Client(redis_port) as redis, Client(cluster.start(size=1)[1].client_port) as node:
+        for name in sorted(COMMANDS.keys() - {"NOPE"}):
+            assert description(node, name.split()[0]) == description(redis, name.split()[0])
+            for _ in range(20):
+                command = ["COMMAND", "GETKEYS", *name.split()]
+                command += map(str, Generator(rng).arguments(name))
+                # The node rejects invalid values of these options. Redis 7.0 requires an argument.
+                if len(command) > 3 and not {"BLOCK", "ENTRIESREAD"} & set(command):
+                    assert node.ask(*command) == redis.ask(*command), command

@@ -29,8 +29,9 @@ def string_commands(node):
     assert node().strlen("a") == 3
     assert node().exists("a", "b", "c") == 2
     assert node().delete("a", "b", "c") == 2
-    with pytest.raises(redis.ResponseError, match="syntax"):
-        node().set("k", "v", ex=5)  # Expiry is not supported.
+    assert node().set("k", "v", ex=3600) is True
+    assert node().persist("k") is True
+    assert sorted(node().scan_iter(count=1)) == ["k", "n"]
 
 
 def transactions(node):

@@ -194,3 +194,26 @@ def test_lowest_maxmemory_of_the_voters_applies(cluster):
     wait_for_limits(2 * MIB, 2 * MIB, 2 * MIB)
     cluster.wait_until(lambda: cluster[1].try_call("SET", "a", "b"), "writes resume")
     cluster.stop_and_verify()
+
+
+def test_range_far_larger_than_the_memory_for_clients_is_sent_incrementally(cluster):
+    def body(number):
+        return number.to_bytes(4, "big") * (MIB // 16)
+
+    start(cluster, size=1)
+    node, count = cluster[1], 1280
+    budget = int(node.call("CONFIG", "GET", "maxmemory-clients")[1])
+    assert count * len(body(0)) > max(10 * budget, DATA_LIMIT[1])
+    for first in range(1, count + 1, 16):
+        numbers = range(first, first + 16)
+        pipeline(node, [(b"XADD", b"s", b"%d" % n, b"f", body(n)) for n in numbers])
+    with Connection(node.client_port) as client:
+        client.send(b"XRANGE s - +\r\nXREVRANGE s + -\r\nXLEN s\r\n")
+        for numbers in (range(1, count + 1), range(count, 0, -1)):
+            assert client.reader.readline() == b"*%d\r\n" % count
+            assert node.call("SET", "key", "a reply in progress does not delay others") == "OK"
+            for number in numbers:
+                expected = b"*2" + encode(b"%d-0" % number)[2:] + encode(b"f", body(number))
+                assert client.read_reply() == expected
+        assert client.read_reply() == b":%d\r\n" % count
+    cluster.stop()

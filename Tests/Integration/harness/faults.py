@@ -1,7 +1,8 @@
-"""Fault injection: failing or slow system calls, and corrupt files."""
+"""Fault injection: failing or slow system calls, wrong clocks, and corrupt files."""
 
 import os
 import shutil
+import tempfile
 from pathlib import Path
 
 from .process import run, unavailable
@@ -9,13 +10,13 @@ from .process import run, unavailable
 SECTOR, PAGE = 512, 4096
 
 
-def compile_fault_library(directory):
-    """Compiles fault_injection.c into `directory` and returns the path of the library."""
+def compile_fault_library(directory, name="fault_injection"):
+    """Compiles a C file of the harness into `directory` and returns the path of the library."""
     compiler = next(filter(shutil.which, [os.environ.get("CC", "cc"), "clang", "gcc"]), None)
     if not compiler:
         unavailable("needs a C compiler; run Tests/setup.sh")
-    source = shutil.copy(Path(__file__).with_name("fault_injection.c"), directory)
-    library = directory / "fault_injection.so"
+    source = shutil.copy(Path(__file__).with_name(f"{name}.c"), directory)
+    library = directory / f"{name}.so"
     flags = ["-std=gnu11", "-Wall", "-Wextra", "-O1", "-shared", "-fPIC"]
     run(
         compiler,
@@ -29,6 +30,19 @@ def compile_fault_library(directory):
     return library
 
 
+def preload(library):
+    """The environment variables that load `library` into a program."""
+    # The loader splits LD_PRELOAD at spaces, but not LD_LIBRARY_PATH.
+    paths = filter(None, [str(library.parent), os.environ.get("LD_LIBRARY_PATH")])
+    return {"LD_PRELOAD": library.name, "LD_LIBRARY_PATH": ":".join(paths)}
+
+
+def wrong_clock(seconds):
+    """The environment of a program whose wall clock is ahead by `seconds`."""
+    library = compile_fault_library(Path(tempfile.mkdtemp(dir=Path.cwd())), "clock_offset")
+    return {**preload(library), "CLOCK_OFFSET_SECONDS": seconds}
+
+
 class Fault:
     """Makes system calls fail for the files in one directory.
 
@@ -40,11 +54,7 @@ class Fault:
         self._report = Path("injected-faults").absolute()
         self._report.unlink(missing_ok=True)
         self.env = {
-            # The loader splits LD_PRELOAD at spaces, but not LD_LIBRARY_PATH.
-            "LD_PRELOAD": library.name,
-            "LD_LIBRARY_PATH": ":".join(
-                filter(None, [str(library.parent), os.environ.get("LD_LIBRARY_PATH")])
-            ),
+            **preload(library),
             "FAULT_UNDER": Path(directory).resolve(),
             "FAULT_CALL": call,
             "FAULT_KIND": kind,

@@ -1,4 +1,4 @@
-"""A minimal RESP2 client, for tests that compare exact bytes or violate the protocol."""
+"""A minimal RESP client, for tests that compare exact bytes or violate the protocol."""
 
 import contextlib
 import socket
@@ -41,10 +41,11 @@ class Connection(contextlib.AbstractContextManager):
         """The undecoded bytes of the next reply."""
         line = self.reader.readline()
         assert line, "the server closed the connection"
-        if line[:1] in b"+-:" or (count := int(line[1:])) < 0:
+        if line[:1] in b"+-:_" or (count := int(line[1:])) < 0:
             return line
-        if line[:1] == b"$":
+        if line[:1] in b"$=":
             return line + self.reader.read(count + 2)
+        count *= 2 if line[:1] == b"%" else 1
         return line + b"".join(self.read_reply() for _ in range(count))
 
     def call(self, *arguments):
