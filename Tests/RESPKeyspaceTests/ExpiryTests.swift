@@ -139,6 +139,19 @@ import Testing
     #expect(try shell.exec(["INCR n"], options) == (isChange ? "*-1" : "*1 :1"))
   }
 
+  /// A version 1 snapshot lists the keys in an order that differs between replicas.
+  @Test func watchOfAnExpiredKeyDoesNotDependOnTheOrderOfCreation() throws {
+    let outcomes = try [Array(1000..<4000), (1000..<4000).reversed()].map { keys in
+      var shell = Shell()
+      _ = try shell.apply(keys.map { .command(Shell.arguments("SET \($0) v PXAT 2000")) })
+      shell.time = 2000
+      _ = try shell.apply([])
+      let watches = [1000, 1001, 3998, 3999].map { shell.watch("\($0)") }
+      return try watches.map { try shell.exec(["EXISTS k"], $0) }
+    }
+    #expect(outcomes[0] == outcomes[1] && Set(outcomes[0]).count == 2)
+  }
+
   @Test mutating func watchDetectsTheFlushOfALargeKeyspace() throws {
     _ = try shell.apply((0..<9000).map { .command(Shell.arguments("SET \($0) v")) })
     let options = shell.watch("7")

@@ -178,7 +178,7 @@ package struct Keyspace: Sendable {
     account(for: item, key: key)
     guard case .stream(let stream) = item.value else { return }
     streamKeys.updateValue(key, forKey: item.serial)
-    trimDeadlines.move(key, serial: item.serial, from: 0, to: stream.trimDeadline)
+    trimDeadlines.move(key, from: 0, to: stream.trimDeadline)
   }
 
   /// Removes a key. Returns `false` if it did not exist or had expired.
@@ -212,15 +212,15 @@ package struct Keyspace: Sendable {
     usedBytes += item.memoryBytes(key: key)
     guard item.deadline != 0 else { return }
     // Share the bytes of the stored key, instead of keeping the copy in the command.
-    keyDeadlines.move(keysBySerial[item.serial]!, serial: item.serial, from: 0, to: item.deadline)
+    keyDeadlines.move(keysBySerial[item.serial]!, from: 0, to: item.deadline)
   }
 
   private mutating func release(_ item: Item, key: [UInt8]) {
     usedBytes -= item.memoryBytes(key: key)
-    keyDeadlines.move(key, serial: item.serial, from: item.deadline, to: 0)
+    keyDeadlines.move(key, from: item.deadline, to: 0)
     guard case .stream(let stream) = item.value else { return }
     streamKeys.removeValue(forKey: item.serial)
-    trimDeadlines.move(key, serial: item.serial, from: stream.trimDeadline, to: 0)
+    trimDeadlines.move(key, from: stream.trimDeadline, to: 0)
     stream.releaseRecords(from: &logUsage)
     changedStreams?.insert(key)
   }
@@ -236,7 +236,7 @@ package struct Keyspace: Sendable {
     let (serial, old, new, growth) = run(&items[key, default: .missing], version: version)
     precondition(serial != 0, "the key does not exist")
     usedBytes += growth
-    if old != new { keyDeadlines.move(keysBySerial[serial]!, serial: serial, from: old, to: new) }
+    if old != new { keyDeadlines.move(keysBySerial[serial]!, from: old, to: new) }
   }
 
   /// Creates an empty stream. The key must not exist, except as an expired key.
@@ -261,7 +261,7 @@ package struct Keyspace: Sendable {
     do { result = .success(try body(&stream, &logUsage)) } catch { result = .failure(error) }
     stream.enforceRetention(default: defaultRetention, at: clock, &logUsage)
     usedBytes += stream.memoryBytes - bytes
-    trimDeadlines.move(stream.key, serial: stream.serial, from: deadline, to: stream.trimDeadline)
+    trimDeadlines.move(stream.key, from: deadline, to: stream.trimDeadline)
     changedStreams?.insert(key)
     let isWritten = exchange(&stream.hasRecordChanges, with: false)
     func store(_ item: inout Item, version: LogIndex) {

@@ -1,24 +1,29 @@
 import RESPCodec
 
 /// Keys ordered by a time in milliseconds since the Unix epoch.
+///
+/// The order decides which entry removes a key, and thus the outcome of `WATCH`. Ties are broken by
+/// key, because serial numbers differ between replicas that restored a version 1 snapshot.
 struct DeadlineQueue: Sendable {
   private struct Position: Comparable {
     let time: Int64
-    let serial: UInt64
+    let key: [UInt8]
 
-    static func < (a: Self, b: Self) -> Bool { (a.time, a.serial) < (b.time, b.serial) }
+    static func < (a: Self, b: Self) -> Bool {
+      a.time != b.time ? a.time < b.time : a.key.lexicographicallyPrecedes(b.key)
+    }
   }
 
-  private var keys = SortedMap<Position, [UInt8]>()
+  private var keys = SortedMap<Position, Void>()
 
   var count: Int { keys.count }
-  var first: (time: Int64, key: [UInt8])? { keys.first.map { ($0.key.time, $0.value) } }
+  var first: (time: Int64, key: [UInt8])? { keys.first.map { ($0.key.time, $0.key.key) } }
 
   /// Changes the time of a key. The time 0 means that the key is not in the queue.
-  mutating func move(_ key: [UInt8], serial: UInt64, from old: Int64, to new: Int64) {
+  mutating func move(_ key: [UInt8], from old: Int64, to new: Int64) {
     guard old != new else { return }
-    if old != 0 { keys.removeValue(forKey: Position(time: old, serial: serial)) }
-    if new != 0 { keys.updateValue(key, forKey: Position(time: new, serial: serial)) }
+    if old != 0 { keys.removeValue(forKey: Position(time: old, key: key)) }
+    if new != 0 { keys.updateValue((), forKey: Position(time: new, key: key)) }
   }
 }
 
