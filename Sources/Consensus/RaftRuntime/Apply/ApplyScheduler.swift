@@ -150,8 +150,10 @@ final class ApplyScheduler: @unchecked Sendable {
       switch result {
       case .success:
         context.step(.snapshotRestored(uid))
+        guard let status = context.stage.member?.node.status else { return }
+        reporter.snapshotInstalled(at: name.index, firstIndex: status.compacted + 1)
         // The log may still end before the snapshot, so the target cannot be the snapshot's index.
-        if let member = context.stage.member { advanceTarget(to: member.node.status.applied) }
+        advanceTarget(to: status.applied)
       case .failure(let error): fail("\(name) cannot be restored: \(error)")
       }
     }

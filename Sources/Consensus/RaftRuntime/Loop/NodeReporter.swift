@@ -250,6 +250,13 @@ final class NodeReporter: @unchecked Sendable {
     logger.warning("cannot read committed entries", metadata: ["error": "\(error)"])
   }
 
+  /// Reports a snapshot from the leader. The log continues at `firstIndex`, which is at or before
+  /// the snapshot's index if the state machine retains entries.
+  func snapshotInstalled(at index: LogIndex, firstIndex: LogIndex) {
+    logger.info(
+      "snapshot installed", metadata: ["index": "\(index)", "first_index": "\(firstIndex)"])
+  }
+
   func snapshotFailed(_ reason: String) {
     logger.error("snapshot failed", metadata: ["reason": "\(reason)"])
   }
