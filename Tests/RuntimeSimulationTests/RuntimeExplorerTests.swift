@@ -6,9 +6,12 @@ import Testing
 @Suite struct RuntimeExplorerTests {
   /// Runs the simulation on a separate thread. The simulation acts as an executor for Swift tasks,
   /// so it should not run inside the test's task.
-  private func run(seed: UInt64) throws -> RuntimeRunResult {
+  private func run(seed: UInt64, clients: RuntimePlan.ClientKind? = nil) throws -> RuntimeRunResult
+  {
     let result = Mutex<RuntimeRunResult?>(nil)
-    try runThreads(1) { _ in result.withLock { $0 = RuntimeExplorer(seed: seed).run() } }
+    try runThreads(1) { _ in
+      result.withLock { $0 = RuntimeExplorer(seed: seed, clientKind: clients).run() }
+    }
     return result.withLock { $0! }
   }
 
@@ -32,7 +35,7 @@ import Testing
 
   /// In this run, the disk of a joining node is too slow for the writes of the convergence check.
   @Test func clusterConvergesWhileASlowNodeIsJoining() throws {
-    #expect(try run(seed: 7156).violation == nil)
+    #expect(try run(seed: 7156, clients: .redis).violation == nil)
   }
 
   @Test func seedDeterminesTheRun() throws {

@@ -24,6 +24,8 @@ package final class SimulatedHost: NodeHost {
     var isNetworkClosed = false
     /// The bandwidth of the inbound traffic, and the time until which it is in use.
     var inbound: (bytesPerSecond: Int, busyUntil: UInt64)?
+    /// The amount by which the wall clock is ahead, in milliseconds.
+    var wallClockError = 0
   }
 
   /// An outbound connection.
@@ -45,6 +47,8 @@ package final class SimulatedHost: NodeHost {
   private let world: SimulatedWorld
   private let state = Mutex(State())
 
+  /// The initial value of a correct wall clock, in milliseconds: a date in November 2023.
+  package static let wallClockStart = 1_700_000_000_000
   private static let microsecond: UInt64 = 1000
   /// The delay between connection attempts, in nanoseconds.
   private static let reconnectDelay: UInt64 = 20_000_000
@@ -83,6 +87,11 @@ package final class SimulatedHost: NodeHost {
     }
   }
 
+  /// Sets the wall clock ahead, or back if `milliseconds` is negative, until the host restarts.
+  package func setWallClockError(milliseconds: Int) {
+    state.withLock { $0.wallClockError = milliseconds }
+  }
+
   /// Limits the rate at which this host receives entries and file chunks, until it restarts.
   package func limitBandwidth(bytesPerSecond: Int) {
     state.withLock { $0.inbound = (bytesPerSecond, $0.inbound?.busyUntil ?? 0) }
@@ -112,8 +121,9 @@ package final class SimulatedHost: NodeHost {
   // MARK: NodeHost
 
   package var now: Duration { .nanoseconds(Int64(world.now)) }
-  /// The simulated wall clock starts at an arbitrary date in November 2023.
-  package var wallClockMilliseconds: UInt64 { 1_700_000_000_000 + world.now / 1_000_000 }
+  package var wallClockMilliseconds: UInt64 {
+    UInt64(Self.wallClockStart + state.withLock { $0.wallClockError }) + world.now / 1_000_000
+  }
   package var isOnLoop: Bool { world.isRunning(self) }
   package func nextRandom() -> UInt64 { world.nextRandom() }
 

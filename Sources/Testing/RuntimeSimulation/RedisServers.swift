@@ -29,8 +29,8 @@ final class RedisServers: @unchecked Sendable {
   }
 
   /// Starts the server of a node that has just started.
-  func start(_ node: Node, on host: SimulatedHost) {
-    let service = ClientService(node, on: host, options, logger: oracle.logger)
+  func start(_ node: Node, on host: SimulatedHost, _ services: KeyspaceServices? = nil) {
+    let service = ClientService(node, on: host, options, logger: oracle.logger, services: services)
     servers[node.configuration.id] = (host, service)
   }
 

@@ -77,7 +77,7 @@ extension RuntimeCluster {
   }
 
   /// Records `violation` unless `condition` becomes true within 20 seconds.
-  private func require(_ violation: String, _ condition: () async -> Bool) async {
+  func require(_ violation: String, _ condition: () async -> Bool) async {
     let deadline = nodes.now + .seconds(20)
     while oracle.result.violation == nil, await !condition() {
       if nodes.now > deadline { oracle.recordViolation(violation) }

@@ -64,6 +64,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     try advance(to: end)
     hasLoad = false
     try converge()
+    if oracle.result.violation == nil { try workload.checkIdleCluster(self) }
     // An outage takes longer than the rest of the run, so most runs omit it.
     var random = self.random.split()
     if oracle.result.violation == nil, random.oneIn(8) {

@@ -11,10 +11,11 @@ package struct RuntimeExplorer {
   package let actions: [RuntimeAction]
   private let clusterSeed: UInt64
 
-  /// Prepares a run with `steps` actions before the liveness phase.
-  package init(seed: UInt64, steps: Int = defaultSteps) {
+  /// Prepares a run with `steps` actions before the liveness phase. The seed selects the kind of
+  /// the clients, unless `clientKind` is set.
+  package init(seed: UInt64, steps: Int = defaultSteps, clientKind: RuntimePlan.ClientKind? = nil) {
     var random = SplitMix64(seed: seed)
-    plan = RuntimePlan(&random)
+    plan = RuntimePlan(&random, clientKind: clientKind)
     clusterSeed = random.next()
     var time = Duration.zero
     actions = (0..<steps).map { [plan] _ in
@@ -35,6 +36,8 @@ package struct RuntimeExplorer {
     do {
       switch plan.clientKind {
       case .redis: try run(RedisWorkload(RedisServers(plan, oracle), seed: clusterSeed))
+      case .streams:
+        try run(StreamWorkload(RedisServers(plan, oracle), oracle, seed: clusterSeed &+ 1))
       case .inMemory: try run(StateMachineWorkload<Registers>())
       case .persistent: try run(StateMachineWorkload<RegisterDatabase>(seed: clusterSeed &+ 1))
       case .log: try run(LogWorkload(usesPolicies: clusterSeed.isMultiple(of: 3)))

@@ -3,13 +3,16 @@ import Logging
 import RaftLogTesting
 import RaftSimulation
 
+/// A reading of the logical clock of `RuntimeOracle`.
+typealias Moment = UInt64
+
 /// Observes the elections and the client operations of a run, and records the first violation.
 final class RuntimeOracle: @unchecked Sendable {
   /// An operation on one register.
   struct Call {
     let key: Int
     let input: RegisterModel.Input
-    fileprivate let begin: UInt64
+    fileprivate let begin: Moment
   }
 
   enum Outcome: Equatable {
@@ -31,7 +34,7 @@ final class RuntimeOracle: @unchecked Sendable {
   private var history: [LinearizabilityChecker<RegisterModel>.Operation] = []
   /// A logical clock that advances whenever an operation begins or ends. It orders these events
   /// even if they occur at the same simulated time.
-  private var clock: UInt64 = 0
+  private var clock: Moment = 0
   private var activeKeys = [0, 1, 2]
   /// The number of writes that are pending or have an unknown outcome, indexed by key.
   private var unresolvedWrites = [0, 0, 0]
@@ -67,6 +70,12 @@ final class RuntimeOracle: @unchecked Sendable {
   }
 
   // MARK: Client operations
+
+  /// Advances the logical clock, and returns its new value.
+  func tick() -> Moment {
+    clock += 1
+    return clock
+  }
 
   func beginRandomCall(allowsRead: Bool = true, _ random: inout SplitMix64) -> Call {
     let slot = random.next(below: activeKeys.count)
@@ -128,6 +137,10 @@ final class RuntimeOracle: @unchecked Sendable {
 
   private func observe(_ message: Logger.Message, _ metadata: Logger.Metadata) {
     note("\(message) " + metadata.map { "\($0)=\($1)" }.sorted().joined(separator: " "))
+    if message == "snapshot installed" {
+      let indices = ["first_index", "index"].map { LogIndex("\(metadata[$0]!)")! }
+      if indices[0] <= indices[1] { count(.installWithRetainedEntries) }
+    }
     guard message == "role changed", metadata["role"] == "leader" else { return }
     let (node, term) = (NodeID("\(metadata["node"]!)")!, Term("\(metadata["term"]!)")!)
     count(.election)

@@ -5,7 +5,10 @@ import RaftLogTesting
 
 /// The cluster, clients and kinds of action that a seed selects.
 package struct RuntimePlan: Sendable {
-  enum ClientKind { case redis, inMemory, persistent, log }
+  package enum ClientKind: String, CaseIterable, Sendable {
+    case redis, streams, persistent, log
+    case inMemory = "in-memory"
+  }
 
   /// A fault under which the cluster must make progress after it has converged.
   enum PersistentFault { case fullDisks, fullDisksAndRestart, slowFollower }
@@ -20,10 +23,11 @@ package struct RuntimePlan: Sendable {
   let kinds: [RuntimeAction.Kind]
   private(set) var options = NodeOptions.small
 
-  init(_ random: inout SplitMix64) {
+  init(_ random: inout SplitMix64, clientKind: ClientKind?) {
     nodes = random.pick([1, 2, 3, 3, 3, 3, 4, 5])
     clients = 2 + random.next(below: 4)
-    clientKind = random.pick([.redis, .redis, .inMemory, .persistent, .log])
+    let randomKind = random.pick([ClientKind.redis, .streams, .inMemory, .persistent, .log])
+    self.clientKind = clientKind ?? randomKind
     leaderTimeout = .milliseconds(random.pick([0, 50, 1000]))
     kinds = RuntimeAction.Kind.allCases.filter { $0 == .heal || random.oneIn(2) }
     options.engine.manifestHeadroomBytes = 1 << 10

@@ -26,6 +26,9 @@ protocol Workload: Sendable {
   /// Reads the entire state of a node, and reports the result to the oracle.
   func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?]
 
+  /// Checks the properties that must eventually hold in a converged cluster without other clients.
+  func checkIdleCluster(_ cluster: RuntimeCluster<Self>) throws
+
   /// Blocks in a read that no write satisfies, if the node promises to end it during an outage.
   func waitForEntries(on node: NodeID, of cluster: RuntimeCluster<Self>) async
 
@@ -36,5 +39,6 @@ protocol Workload: Sendable {
 extension Workload {
   func didStart(_ node: Node, on host: SimulatedHost) {}
   func waitForEntries(on node: NodeID, of cluster: RuntimeCluster<Self>) async {}
+  func checkIdleCluster(_ cluster: RuntimeCluster<Self>) throws {}
   func disconnectClients(of node: NodeID) {}
 }

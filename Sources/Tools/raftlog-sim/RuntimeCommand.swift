@@ -2,6 +2,8 @@ import ArgumentParser
 import RuntimeSimulation
 import Synchronization
 
+extension RuntimePlan.ClientKind: ExpressibleByArgument {}
+
 /// The `raftlog-sim runtime` command, which runs `RuntimeExplorer` for each seed.
 struct RuntimeCommand: ParsableCommand {
   static let configuration = CommandConfiguration(
@@ -20,6 +22,9 @@ struct RuntimeCommand: ParsableCommand {
   @Option(help: "The number of faults and administrative requests per run.")
   var steps = RuntimeExplorer.defaultSteps
 
+  @Option(help: "The kind of clients in all runs. By default, the seed selects it.")
+  var clients: RuntimePlan.ClientKind?
+
   @Option(help: "The number of worker threads.")
   var threads = 2
 
@@ -37,6 +42,9 @@ struct RuntimeCommand: ParsableCommand {
     guard !trace || seedOptions.seed != nil else {
       throw ValidationError("--trace requires --seed.")
     }
+    guard !requireCoverage || clients == nil else {
+      throw ValidationError("--require-coverage needs all kinds of clients; omit --clients.")
+    }
     guard threads >= 1, threads <= 64 else {
       throw ValidationError("--threads must be between 1 and 64, got \(threads).")
     }
@@ -47,7 +55,7 @@ struct RuntimeCommand: ParsableCommand {
     let start = ContinuousClock.now
     let search = try SeedSearch.run(seedOptions.range(defaultLast: 1000), threads: threads) {
       seed in
-      let explorer = RuntimeExplorer(seed: seed, steps: steps)
+      let explorer = RuntimeExplorer(seed: seed, steps: steps, clientKind: clients)
       let result = explorer.run(trace: trace ? { print($0) } : nil)
       totals.withLock { $0.merge(result.counts, uniquingKeysWith: +) }
       if let violation = result.violation { printFailure(violation, seed: seed, explorer) }
