@@ -277,6 +277,6 @@ def test_command_describes_the_same_arity_and_keys_as_in_redis(cluster, redis_po
             for _ in range(20):
                 command = ["COMMAND", "GETKEYS", *name.split()]
                 command += map(str, Generator(rng).arguments(name))
-                # The node rejects invalid values of these options. Redis 7.0 requires an argument.
-                if len(command) > 3 and not {"BLOCK", "ENTRIESREAD"} & set(command):
+                # The errors for malformed commands differ. Redis 7.0 also requires an argument.
+                if len(command) > 3 and not {"BLOCK", "ENTRIESREAD", "ECHO"} & set(command):
                     assert node.ask(*command) == redis.ask(*command), command

@@ -25,7 +25,8 @@ enum ServerCommand: String, CaseIterable {
   private static let signatures = Dictionary(
     uniqueKeysWithValues: allCases.map { command in
       let (arity, flags) = command.arityAndFlags
-      return (command, CommandSignature(command.rawValue, arity, flags))
+      let keys = command == .watch ? (1, -1, 1) : (0, 0, 0)
+      return (command, CommandSignature(command.rawValue, arity, flags, keys: keys))
     })
 
   /// The arity and flags in the format that `CommandSignature` expects.
