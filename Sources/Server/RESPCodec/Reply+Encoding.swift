@@ -74,13 +74,8 @@ extension ByteWriter {
   package mutating func writeLine(_ prefix: TypePrefix, _ value: Int) {
     u8(UInt8(ascii: prefix))
     if value < 0 { u8(UInt8(ascii: "-")) }
-    writeDecimal(UInt64(value.magnitude))
+    decimal(UInt64(value.magnitude))
     writeCRLF()
-  }
-
-  package mutating func writeDecimal(_ value: UInt64) {
-    if value >= 10 { writeDecimal(value / 10) }
-    u8(UInt8(ascii: "0") + UInt8(value % 10))
   }
 
   package mutating func writeBulk(_ content: RawSpan, prefix: TypePrefix = "$") {

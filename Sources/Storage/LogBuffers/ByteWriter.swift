@@ -44,6 +44,19 @@ package struct ByteWriter: ~Copyable {
     count += bytes.byteCount
   }
 
+  /// Appends the decimal digits of `value`.
+  package mutating func decimal(_ value: UInt64) {
+    let length = value.decimalDigitCount
+    reserve(length)
+    let start = unsafe storage.base + count
+    var rest = value
+    for i in (0..<length).reversed() {
+      unsafe start.storeBytes(of: 0x30 &+ UInt8(rest % 10), toByteOffset: i, as: UInt8.self)
+      rest /= 10
+    }
+    count += length
+  }
+
   /// Appends the contents of another writer.
   package mutating func bytes(of other: borrowing ByteWriter) { bytes(other.span) }
 
@@ -112,4 +125,12 @@ package struct ByteWriter: ~Copyable {
 
   /// Returns the written bytes without copying them.
   package consuming func finish() -> Bytes { Bytes(storage: storage, start: 0, count: count) }
+}
+
+extension UInt64 {
+  package var decimalDigitCount: Int {
+    var (count, rest) = (1, self)
+    while rest >= 10 { (count, rest) = (count + 1, rest / 10) }
+    return count
+  }
 }

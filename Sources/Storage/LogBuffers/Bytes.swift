@@ -49,6 +49,9 @@ public struct Bytes: Sendable {
   /// not keep its entire batch in memory.
   package var detached: Bytes { storage?.capacity ?? 0 > 2 * count ? Bytes(copying: span) : self }
 
+  /// The size of the buffer that this value keeps in memory.
+  package var capacity: Int { storage?.capacity ?? 0 }
+
   /// Whether the buffer contains no bytes.
   public var isEmpty: Bool { count == 0 }
 

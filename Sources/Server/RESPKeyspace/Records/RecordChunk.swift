@@ -90,6 +90,7 @@ struct RecordChunk: Sendable {
       (current, self.encoded, self.offset) = (first, encoded, offset)
     }
 
+    @inline(__always)
     mutating func next() -> StreamRecord? {
       guard exchange(&hasStarted, with: true) else { return current }
       guard offset < encoded.count else { return nil }
@@ -112,11 +113,13 @@ struct RecordChunk: Sendable {
       return (next()!, offset)
     }
 
+    @inline(__always)
     private mutating func readSigned() -> Int64 {
       let value = read()
       return Int64(bitPattern: value >> 1 ^ (0 &- (value & 1)))
     }
 
+    @inline(__always)
     private mutating func read() -> UInt64 {
       var (value, shift): (UInt64, UInt64) = (0, 0)
       while offset < encoded.count {

@@ -71,12 +71,14 @@ package struct RecordList: DeferredElements, IteratorProtocol {
     _ records: some Sequence<StreamRecord>, in range: ClosedRange<StreamID>, _ limit: Int,
     _ bytesMax: Int
   ) {
+    var elements: [Element] = []
+    elements.reserveCapacity(min(limit - count, RecordChunk.countMax))
     for record in records where range.contains(record.id) {
-      guard count < limit, bodyBytes < bytesMax else { return }
-      let element: Element = (record.id, record.location)
-      if chunks.isEmpty { head.append(element) } else { tail.append(element) }
+      guard count < limit, bodyBytes < bytesMax else { break }
+      elements.append((record.id, record.location))
       include(record.location)
     }
+    if chunks.isEmpty { head += elements } else { tail += elements }
   }
 
   private mutating func include(_ location: RecordLocation?) {

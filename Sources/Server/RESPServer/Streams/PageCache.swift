@@ -7,7 +7,7 @@ import RaftLog
 ///
 /// Committed entries never change, so a page needs no invalidation.
 struct PageCache {
-  /// The payloads of consecutive entries, copied into one buffer so that its size is known.
+  /// The payloads of consecutive entries, in a buffer of their own so that its size is known.
   struct Page: Sendable {
     let indices: Range<LogIndex>
     private let payloads: Bytes
@@ -15,18 +15,24 @@ struct PageCache {
     private let offsets: [Int]
 
     init(_ page: CommittedPage, from first: LogIndex) {
-      var writer = ByteWriter(capacity: page.entries.reduce(0) { $0 + $1.payload.count })
-      var offsets: [Int] = []
+      var (offsets, end) = ([Int](), 0)
       for entry in page.entries {
-        while first + LogIndex(offsets.count) <= entry.index { offsets.append(writer.count) }
-        writer.bytes(entry.payload.span)
+        while first + LogIndex(offsets.count) <= entry.index { offsets.append(end) }
+        end += entry.payload.count
       }
       indices = first..<max(page.next, first + 1)
-      while offsets.count <= indices.count { offsets.append(writer.count) }
-      (payloads, self.offsets) = (writer.finish(), offsets)
+      while offsets.count <= indices.count { offsets.append(end) }
+      self.offsets = offsets
+      guard page.entries.count != 1 else {
+        payloads = page.entries[0].payload.detached
+        return
+      }
+      var writer = ByteWriter(capacity: end)
+      for entry in page.entries { writer.bytes(entry.payload.span) }
+      payloads = writer.finish()
     }
 
-    fileprivate var memoryBytes: Int { payloads.count + 8 * offsets.count + 256 }
+    fileprivate var memoryBytes: Int { payloads.capacity + 8 * offsets.count + 256 }
 
     /// Returns the body of a record in one of the entries, or `nil` if it is not a valid body.
     func body(at location: RecordLocation) -> Bytes? {

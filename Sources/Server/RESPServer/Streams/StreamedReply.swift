@@ -82,10 +82,10 @@ final class StreamedReply: @unchecked Sendable {
     for (offset, (id, location)) in records {
       if offset > frameOffset { writeFrame(upTo: offset, to: &writer) }
       writer.writeLine("*", 2)
-      writer.writeLine("$", id.milliseconds.digitCount + 1 + id.sequence.digitCount)
-      writer.writeDecimal(id.milliseconds)
+      writer.writeLine("$", id.milliseconds.decimalDigitCount + 1 + id.sequence.decimalDigitCount)
+      writer.decimal(id.milliseconds)
       writer.u8(UInt8(ascii: "-"))
-      writer.writeDecimal(id.sequence)
+      writer.decimal(id.sequence)
       writer.writeCRLF()
       guard let location else {
         Reply.nullArray.encode(to: &writer, version)
@@ -124,8 +124,4 @@ extension ByteWriter {
     reader = ByteReader(body.span)
     for _ in 0..<count { writeBulk(try reader.span(Int(try reader.u32()))) }
   }
-}
-
-extension UInt64 {
-  fileprivate var digitCount: Int { self < 10 ? 1 : 1 + (self / 10).digitCount }
 }
