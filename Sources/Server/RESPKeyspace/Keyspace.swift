@@ -260,6 +260,8 @@ package struct Keyspace: Sendable {
     let result: Result<T, CommandError>
     do { result = .success(try body(&stream, &logUsage)) } catch { result = .failure(error) }
     stream.enforceRetention(default: defaultRetention, at: clock, &logUsage)
+    // Earlier snapshots lack this counter, and a replica that replays their entries must agree.
+    if version == 0 { stream.addedCount = Int64(stream.records.count) }
     usedBytes += stream.memoryBytes - bytes
     trimDeadlines.move(stream.key, from: deadline, to: stream.trimDeadline)
     changedStreams?.insert(key)
