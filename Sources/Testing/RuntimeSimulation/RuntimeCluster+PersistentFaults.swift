@@ -66,7 +66,9 @@ extension RuntimeCluster {
     }
     nodes.isolate(follower)
     for _ in 0..<plan.options.snapshots!.entriesKept + 3 { await writeAndTakeSnapshot() }
-    nodes.host(of: follower).limitBandwidth(bytesPerSecond: 20_000)
+    // No follower can catch up over a link that is slower than the relocation of stream records.
+    let relocationRate = plan.clientKind == .streams ? 2 * StreamWorkload.lowCleaningRate : 0
+    nodes.host(of: follower).limitBandwidth(bytesPerSecond: 20_000 + relocationRate)
     nodes.heal()
     await require("node \(follower) does not catch up over a slow link") {
       let commit = (try? await nodes[leader].status())?.commit ?? .max

@@ -37,7 +37,7 @@ package struct RuntimeExplorer {
       switch plan.clientKind {
       case .redis: try run(RedisWorkload(RedisServers(plan, oracle), seed: clusterSeed))
       case .streams:
-        try run(StreamWorkload(RedisServers(plan, oracle), oracle, seed: clusterSeed &+ 1))
+        try run(StreamWorkload(plan, oracle, seed: clusterSeed &+ 1))
       case .inMemory: try run(StateMachineWorkload<Registers>())
       case .persistent: try run(StateMachineWorkload<RegisterDatabase>(seed: clusterSeed &+ 1))
       case .log: try run(LogWorkload(usesPolicies: clusterSeed.isMultiple(of: 3)))

@@ -14,6 +14,9 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
   typealias Cluster = RuntimeCluster<StreamWorkload>
   typealias Node = RedisServers.Node
 
+  /// A limit on relocation, in bytes per second, that a slow link can carry.
+  static let lowCleaningRate = 20 << 10
+
   let servers: RedisServers
   /// A stream with a few records from the start of the run, which only cleaning can move.
   let quiet: StreamModel
@@ -42,10 +45,10 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
 
   var streams: [StreamModel] { [quiet, jobs, capped, signals] }
 
-  init(_ servers: RedisServers, _ oracle: RuntimeOracle, seed: UInt64) {
+  init(_ plan: RuntimePlan, _ oracle: RuntimeOracle, seed: UInt64) {
     var random = SplitMix64(seed: seed)
     let clocks = WallClocks(oracle, &random)
-    (self.servers, self.oracle, self.clocks) = (servers, oracle, clocks)
+    (servers, self.oracle, self.clocks) = (RedisServers(plan, oracle), oracle, clocks)
     quiet = StreamModel("quiet", oracle, clocks)
     jobs = StreamModel("jobs", oracle, clocks)
     capped = StreamModel("capped", oracle, clocks)
@@ -60,7 +63,8 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
     cleaning.stepBytes = random.pick([16 << 10, 1 << 20])
     cleaning.planBytes = random.pick([32 << 10, 1 << 20])
     // At a low rate, clients remove records between their selection and their relocation.
-    cleaning.bytesPerSecond = random.pick([20 << 10, 64 << 20])
+    let isSlow = random.oneIn(2) || plan.persistentFault == .slowFollower
+    cleaning.bytesPerSecond = isSlow ? Self.lowCleaningRate : 64 << 20
     cleaning.interval = .milliseconds(random.pick([20, 200]))
     self.random = random
   }
