@@ -1,6 +1,7 @@
 """Runs the Python module of Docs/Guides/Streams.md. Use `--rounds` to set the number of kills."""
 
 import contextlib
+import doctest
 import itertools
 import re
 import threading
@@ -135,6 +136,29 @@ def test_no_record_is_lost_or_delivered_after_its_acknowledgment(cluster, guide,
             cluster.retry_on_election(lambda n=node: n.call("XPENDING", "jobs", "workers"))[0] == 0
         )
     cluster.stop()
+
+
+def test_session_at_the_start_of_the_guide_works(cluster, guide):
+    node = cluster.start(size=1)[1]
+    text = (REPOSITORY / "Docs/Guides/Streams.md").read_text("utf-8")
+    session = re.search(r"(?s)```pycon\n>>> from jobs import \*\n(.*?)```", text)[1]
+    session = session.replace("6379", str(node.client_port))
+    test = doctest.DocTestParser().get_doctest(session, vars(guide), "guide", None, 0)
+    assert doctest.DocTestRunner().run(test).failed == 0
+
+
+def test_failing_record_is_set_aside_without_blocking_others(cluster, guide):
+    client, handled = guide.connect(addresses(cluster.start(size=1))), []
+    for value in ["bad", "1", "2"]:
+        client.xadd("jobs", {"n": value})
+
+    def handle(_, fields):
+        handled.append(int(fields["n"]))
+
+    guide.work(client, "jobs", "workers", "w", handle, lambda: client.exists("jobs:failed"), 1)
+    assert handled == [1, 2]
+    assert [fields for _, fields in client.xrange("jobs:failed")] == [{"n": "bad"}]
+    assert client.xpending("jobs", "workers")["pending"] == 0
 
 
 def test_lock_passes_to_another_client_only_after_release_or_expiry(cluster, guide):
