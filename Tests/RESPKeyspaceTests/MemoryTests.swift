@@ -46,14 +46,11 @@ import Testing
       "xsetid k 1", "xack k g 1", "xreadgroup GROUP g c STREAMS k >", "xclaim k g c 0 1",
       "xautoclaim k g c 0 0",
     ]
-    // Unlike in Redis, deliveries are rejected too, because they add to the pending lists.
     let deliveries = ["xreadgroup", "xclaim", "xautoclaim"]
     for signature in CommandSignature.all where signature.flags.contains("write") {
       let line = try #require(lines.first { ($0 + " ").hasPrefix(signature.name + " ") })
-      #expect(
-        command(line).canGrow
-          == (signature.flags.contains("denyoom") || deliveries.contains(signature.name)), "\(line)"
-      )
+      #expect(command(line).canGrow == signature.flags.contains("denyoom"), "\(line)")
+      #expect(command(line).canDeliver == deliveries.contains(signature.name), "\(line)")
       #expect(command("RAFT SESSION 1 1 " + line).canGrow == command(line).canGrow, "\(line)")
     }
   }

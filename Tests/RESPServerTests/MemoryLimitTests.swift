@@ -91,6 +91,18 @@ import Testing
     #expect(try call("MULTI", "FLUSHALL", "EXEC", "INCR n").hasSuffix("*1\r\n+OK\r\n:1\r\n"))
   }
 
+  /// Each pending record counts as 96 bytes, and deliveries may exceed the limit by an eighth.
+  @Test func consumersDrainAFullKeyspaceWithinABound() throws {
+    _ = try call(
+      (1...100).map { "XADD s \($0) f v" }.joined(separator: "\r\n"), "XGROUP CREATE s g 0")
+    #expect(try fill().hasSuffix(Self.oom))
+    let read = "XREADGROUP GROUP g c COUNT 5 STREAMS s >"
+    let results = try (0..<12).map { _ in try call(read) }
+    #expect(results[0].hasPrefix("*1\r\n") && results[11] == Self.oom)
+    _ = try call("XACK s g " + (1...60).map(String.init).joined(separator: " "))
+    #expect(try call("SET a 1", read).hasPrefix(Self.oom + "*1\r\n"))
+  }
+
   @Test func retryOfAnExecutedRequestIsNotRejected() throws {
     #expect(try call("RAFT SESSION", "RAFT SESSION 1 1 INCR n") == ":1\r\n:1\r\n")
     _ = try fill()

@@ -61,6 +61,9 @@ package final class NodeRuntime: Sendable {
   /// The log's disk usage, or nil unless the node is running. Call this on the event loop.
   package var logSpace: LogSpace? { loop.stage.member?.node.logSpace }
 
+  /// See `Node.hasDeletionMargin`. Call this on the event loop.
+  package var hasDeletionMargin: Bool { loop.stage.member?.node.hasDeletionMargin ?? true }
+
   // MARK: Lifecycle
 
   package func start() { host.execute { [loop] in loop.start() } }

@@ -222,3 +222,19 @@ def test_deleting_frees_full_disks_after_an_old_stream(network):
     network.create(volume_bytes=56 << 20)
     network.start()
     fill_and_recover(network, 20 * MIB, "DEL", "s")
+
+
+def test_deliveries_on_a_full_quota_leave_space_for_the_trim(cluster):
+    node = cluster.start("--log-max", "32MiB", size=1)[1]
+    node.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+    number = 1
+    while try_append(node, "s", range(number, number + 4)):
+        number += 4
+    with client(node) as connection:
+        delivered = 0
+        with pytest.raises(redis.ResponseError, match="MISCONF"):
+            while connection.xreadgroup("g", "c", {"s": ">"}, count=1):
+                delivered += 1
+    assert delivered > 20
+    assert node.call("XTRIM", "s", "MAXLEN", 1) > 0
+    cluster.wait_until(lambda: try_append(node, "s", [number + 4]), "appends work again")

@@ -32,6 +32,11 @@ package struct LogSpace: Sendable {
 }
 
 extension Node {
+  /// Whether at least half of the space remains that a full node has left for deletions.
+  package var hasDeletionMargin: Bool {
+    !isOutOfSpace && [quotaBudget, diskBudget].allSatisfy { $0.available >= $0.margin / 2 }
+  }
+
   package var logSpace: LogSpace {
     let (quota, disk) = (quotaBudget, diskBudget)
     let isLow = quota.available < quota.limit / 4 || disk.available < disk.limit / 4

@@ -39,14 +39,15 @@ extension WriteCommand {
   /// out of memory or disk space rejects these commands and accepts the others.
   ///
   /// Opening a session does not count, because the session table is bounded and a client may need
-  /// a session in order to delete. Unlike in Redis, deliveries count, because pending lists grow.
+  /// a session in order to delete. Deliveries do not count, so that consumers can drain a stream.
   package var canGrow: Bool {
     switch self {
     case .set, .setIfAbsent, .setMany, .increment, .append, .appendToStream, .setStreamID,
-      .readGroup, .claim, .autoClaim, .setRetention(.stream(_, _, createsStream: true)):
+      .setRetention(.stream(_, _, createsStream: true)):
       true
     case .delete, .clear, .getAndExpire, .getAndDelete, .deleteIfEqual, .expire, .persist,
-      .trimStream, .deleteRecords, .setRetention, .acknowledge, .session(.open):
+      .trimStream, .deleteRecords, .setRetention, .readGroup, .acknowledge, .claim, .autoClaim,
+      .session(.open):
       false
     case .group(let command): command.canGrow
     case .session(.perform(let write, _)): write.canGrow
@@ -59,6 +60,11 @@ extension WriteCommand {
     case .readGroup, .claim, .autoClaim: true
     default: false
     }
+  }
+
+  /// Whether the command can add pending records or consumers to a group.
+  var canDeliver: Bool {
+    if case .session(.perform(let write, _)) = self { write.isPoll } else { isPoll }
   }
 
   /// Whether a bulk reply to the command is a value that stays in the keyspace, as for a read.

@@ -120,10 +120,9 @@ extension Keyspace {
     PendingReply.evaluate(requests.lazy.map(deferReads), bytesMax, emit)
   }
 
-  /// Like `execute`, for a keyspace that is over its memory limit. Each request must either be
-  /// read-only or be able to add data, and the latter are rejected.
+  /// Like `execute`, for a keyspace that is over its memory limit. The writes are rejected.
   package func executeWithoutGrowth(_ requests: [Request], bytesMax: Int, _ emit: (Reply) -> Void) {
-    let replies = requests.lazy.map { $0.canGrow ? .ready(rejection(of: $0)) : deferReads($0) }
+    let replies = requests.lazy.map { $0.isWrite ? .ready(rejection(of: $0)) : deferReads($0) }
     PendingReply.evaluate(replies, bytesMax, emit)
   }
 

@@ -25,11 +25,18 @@ package struct ExecOptions: Hashable, Sendable {
 extension Request {
   /// Whether any command of the request can add data. See `WriteCommand.canGrow`. This parses the
   /// commands, so avoid it on the hot path.
-  package var canGrow: Bool {
-    func canGrow(_ arguments: [[UInt8]]) -> Bool { (try? Command(arguments))?.canGrow ?? false }
+  package var canGrow: Bool { containsWrite(where: \.canGrow) }
+
+  /// Whether any command of the request can deliver records to a consumer. This parses the commands.
+  package var canDeliver: Bool { containsWrite(where: \.canDeliver) }
+
+  private func containsWrite(where predicate: (WriteCommand) -> Bool) -> Bool {
+    func matches(_ arguments: [[UInt8]]) -> Bool {
+      if case .write(let write)? = try? Command(arguments) { predicate(write) } else { false }
+    }
     return switch self {
-    case .command(let arguments): canGrow(arguments)
-    case .exec(let commands, _): commands.contains(where: canGrow)
+    case .command(let arguments): matches(arguments)
+    case .exec(let commands, _): commands.contains(where: matches)
     }
   }
 

@@ -78,9 +78,9 @@ final class ClientOperation: @unchecked Sendable {
     /// Whether the attempts propose `deletions` instead of the original entry.
     var proposesDeletions = false
 
-    init(_ entry: Bytes, error: Reply, deadline: Duration) {
+    init(_ deletions: DeletionEntry?, error: Reply, deadline: Duration) {
       (self.error, self.deadline) = (error, deadline)
-      deletions = DeletionEntry(entry)
+      self.deletions = deletions
     }
   }
 
@@ -154,23 +154,27 @@ final class ClientOperation: @unchecked Sendable {
       work = .write(admitted.encodeEntry(at: service.host.wallClockMilliseconds), count: count)
       start()
     case .wait: service.admission.wait { [self] in retry() }
-    case .check(let limit):
+    case .check(let limit, let rejectsDeliveries):
       service.log.attemptRead { [self] result in
         switch result {
         case .success(let machine):
           let isFull = machine.keyspace.usedBytes > limit
-          finishAttempt(with: .checked(machine.usage, isFull ? reject(batch, machine) : nil))
+          let requests = batch.requests.prefix {
+            !$0.isWrite || $0.canGrow || rejectsDeliveries && $0.canDeliver
+          }
+          let output = isFull ? reject(Array(requests), of: batch, machine) : nil
+          finishAttempt(with: .checked(machine.usage, output))
         case .failure(let error): finishAttempt(with: .failure(error))
         }
       }
     }
   }
 
-  /// Rejects the requests that can add data and executes the reads among them, up to the first
-  /// write that needs the log.
-  private func reject(_ batch: RequestBatch, _ machine: KeyspaceMachine) -> Output {
-    let requests = Array(batch.requests.prefix { !$0.isWrite || $0.canGrow })
-    return makeOutput(for: batch) { emit in
+  /// Rejects the writes among the first `requests` of a batch, and executes the reads.
+  private func reject(_ requests: [Request], of batch: RequestBatch, _ machine: KeyspaceMachine)
+    -> Output
+  {
+    makeOutput(for: batch) { emit in
       machine.keyspace.executeWithoutGrowth(requests, bytesMax: ReplyBuilder.bytesMax, emit)
     }
   }
@@ -296,7 +300,11 @@ final class ClientOperation: @unchecked Sendable {
     else { return false }
     guard error.code == .storage, case .write(let entry, _) = work else { return !hasTimedOut }
     let now = service.host.now
-    let wait = spaceWait ?? SpaceWait(entry, error: error.reply, deadline: now + Self.spaceTimeout)
+    let wait =
+      spaceWait
+      ?? SpaceWait(
+        DeletionEntry(entry, includesDeliveries: service.log.preparedRuntime.hasDeletionMargin),
+        error: error.reply, deadline: now + Self.spaceTimeout)
     spaceWait = wait
     guard !wait.proposesDeletions else { return !hasTimedOut }
     // All nodes take their snapshots at about the same time, so the leader may soon have space.

@@ -12,10 +12,13 @@ struct DeletionEntry {
   let omitted: [Int]
 
   /// Returns `nil` unless `entry` contains a write that cannot add data.
-  init?(_ entry: Bytes) {
+  ///
+  /// Deliveries let consumers drain a stream, but free no space themselves. Exclude them before they
+  /// use up the space that the deletions need.
+  init?(_ entry: Bytes, includesDeliveries: Bool) {
     guard var transaction = try? Transaction(decoding: entry) else { return nil }
     let requests = transaction.requests
-    let canGrow = requests.map(\.canGrow)
+    let canGrow = requests.map { $0.canGrow || !includesDeliveries && $0.canDeliver }
     transaction.requests = requests.indices.filter { !canGrow[$0] }.map { requests[$0] }
     guard transaction.requests.contains(where: \.isWrite) else { return nil }
     omitted = requests.indices.filter { canGrow[$0] }

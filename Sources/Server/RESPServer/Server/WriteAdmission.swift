@@ -10,6 +10,9 @@ import RaftLog
 /// writes in flight. A write that does not fit only because of those writes waits for them. A write
 /// is rejected only after a linearizable read has confirmed that the keyspace is over the limit.
 ///
+/// Deliveries to consumer groups may exceed the limit by an eighth, so that consumers can still drain
+/// a stream that has filled the memory.
+///
 /// Use this class only on the event loop.
 final class WriteAdmission: @unchecked Sendable {
   enum Decision {
@@ -18,8 +21,9 @@ final class WriteAdmission: @unchecked Sendable {
     /// Call `wait`, because writes in flight may use the remaining memory.
     case wait
     /// Read the keyspace linearizably and call `synchronize`. If the keyspace is larger than
-    /// `limit`, reject the requests that can add data. Otherwise decide again.
-    case check(limit: Int)
+    /// `limit`, reject the requests that can add data, and perhaps those that can deliver records.
+    /// Otherwise decide again.
+    case check(limit: Int, rejectsDeliveries: Bool)
   }
 
   private let node: ClusterNode
@@ -41,7 +45,7 @@ final class WriteAdmission: @unchecked Sendable {
   private var limit: Int? { node.stateBytesMax.map { min($0, usage?.bytesMax ?? .max) } }
 
   /// The growth that may be in flight. It is negative if the keyspace is or may be over `limit`.
-  private func room(below limit: Int) -> Int {
+  private func available(below limit: Int) -> Int {
     usage.map { min(limit - $0.bytes, limit / 16, Self.windowBytesMax) } ?? -1
   }
 
@@ -49,22 +53,26 @@ final class WriteAdmission: @unchecked Sendable {
     guard let limit else {
       return .propose(count: batch.requests.count, reservedBytes: 0)
     }
-    let room = room(below: limit)
-    if reservedBytes + batch.growthBytesMax <= room {
+    if reservedBytes + batch.growthBytesMax <= available(below: limit) {
       reservedBytes += batch.growthBytesMax
       return .propose(count: batch.requests.count, reservedBytes: batch.growthBytesMax)
     }
     // As in Redis, a command is allowed if it starts within the limit, even if it ends beyond it.
     var (count, growth, hasWrite) = (0, 0, false)
     for request in batch.requests {
-      if request.canGrow {
-        guard reservedBytes + growth <= room else { break }
+      let canGrow = request.canGrow
+      if canGrow || request.canDeliver {
+        let limit = canGrow ? limit : limit + min(limit / 8, .max - limit)
+        let available = available(below: limit)
+        guard reservedBytes + growth <= available else {
+          if hasWrite { break }
+          return available < 0 ? .check(limit: limit, rejectsDeliveries: !canGrow) : .wait
+        }
         growth += RequestBatch([request]).growthBytesMax
       }
       count += 1
       hasWrite = hasWrite || request.isWrite
     }
-    guard hasWrite else { return room < 0 ? .check(limit: limit) : .wait }
     reservedBytes += growth
     return .propose(count: count, reservedBytes: growth)
   }
@@ -77,8 +85,8 @@ final class WriteAdmission: @unchecked Sendable {
     reservedBytes -= bytes
     if isOutcomeUnknown { usage = nil }
     while !waiters.isEmpty, let limit {
-      let room = room(below: limit)
-      guard room < 0 || reservedBytes <= room else { return }
+      let available = available(below: limit)
+      guard available < 0 || reservedBytes <= available else { return }
       waiters.removeFirst()()
     }
   }
