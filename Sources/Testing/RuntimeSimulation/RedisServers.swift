@@ -108,6 +108,7 @@ final class RedisServers: @unchecked Sendable {
       oracle.count(.outOfMemory)
       return .rejected
     case .error(let text) where text.hasPrefix("UNKNOWNOUTCOME"): return .unknown
+    case .error(let text) where text.hasPrefix("IOERR") && oracle.mayOverridePins: return .unknown
     case .error(let text)
     where ["CLUSTERDOWN", "OVERLOADED", "MISCONF"].contains(where: text.hasPrefix):
       return .rejected

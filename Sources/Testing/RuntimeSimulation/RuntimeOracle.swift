@@ -30,6 +30,8 @@ final class RuntimeOracle: @unchecked Sendable {
   let world: SimulatedWorld
   private(set) var result = RuntimeRunResult()
   private(set) var leaders: [Term: NodeID] = [:]
+  /// The last time at which a node installed a snapshot or ran out of space, in nanoseconds.
+  private var lastPinOverride: UInt64?
   private let trace: ((String) -> Void)?
   private var history: [LinearizabilityChecker<RegisterModel>.Operation] = []
   /// A logical clock that advances whenever an operation begins or ends. It orders these events
@@ -48,6 +50,9 @@ final class RuntimeOracle: @unchecked Sendable {
   private var keys: Range<Int> { unresolvedWrites.indices }
   var logger: Logger { Logger(label: "raftlog") { _ in Handler(oracle: self) } }
   private var timestamp: String { "\(world.now / 1000) us" }
+
+  /// Whether a node may just have compacted pinned entries, so that a read of records may fail.
+  var mayOverridePins: Bool { lastPinOverride.map { world.now < $0 + 1_000_000_000 } ?? false }
 
   func count(_ event: RuntimeRunResult.Event) { result.counts[event, default: 0] += 1 }
 
@@ -137,6 +142,9 @@ final class RuntimeOracle: @unchecked Sendable {
 
   private func observe(_ message: Logger.Message, _ metadata: Logger.Metadata) {
     note("\(message) " + metadata.map { "\($0)=\($1)" }.sorted().joined(separator: " "))
+    if message == "snapshot installed" || "\(message)".hasPrefix("disk full") {
+      lastPinOverride = world.now
+    }
     if message == "snapshot installed" {
       let indices = ["first_index", "index"].map { LogIndex("\(metadata[$0]!)")! }
       if indices[0] <= indices[1] { count(.installWithRetainedEntries) }
