@@ -168,3 +168,14 @@ def test_recovered_cluster_keeps_data_grows_and_rejects_old_member(cluster, surv
     restart(cluster[3], Log("new-3"))
     write(cluster[3], "after-rejection", 6)
     cluster.stop_and_verify()
+
+
+def test_recovery_keeps_stream_records_from_before_the_snapshot(cluster):
+    node = cluster.start(size=1)[1]
+    node.call("XADD", "events", "1-0", "field", "value")
+    write(node, "key", "value")
+    node.call("RAFT", "SNAPSHOT")
+    node.kill()
+    recover_quorum(node, "--into", "recovered")
+    start_recovered(node)
+    assert node.call("XRANGE", "events", "-", "+") == [["1-0", ["field", "value"]]]

@@ -20,7 +20,7 @@ package struct QuorumRecovery: Sendable {
   /// The position of the last entry to copy, which precedes the first unreadable entry.
   package private(set) var last = LogPosition()
   /// The entry after which the new log starts. The entries from there to the snapshot are readable.
-  private var boundary = LogPosition()
+  package private(set) var boundary = LogPosition()
   private let directory: any StorageDirectory
 
   /// The group ID of the old cluster.

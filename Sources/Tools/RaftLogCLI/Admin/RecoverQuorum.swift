@@ -228,7 +228,7 @@ struct RecoverQuorum: ParsableCommand {
     in staging: POSIXDirectory
   ) throws -> UID {
     let progress = ProgressLine("writing the new log")
-    let (first, last) = (recovery.snapshot.index, recovery.last.index)
+    let (first, last) = (recovery.boundary.index, recovery.last.index)
     var logger = Logger(label: "raftlog") { StreamLogHandler.standardError(label: $0) }
     // Hide the `info` message that the directory is empty, which is expected here.
     logger.logLevel = .notice
