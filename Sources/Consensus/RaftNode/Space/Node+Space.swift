@@ -187,9 +187,12 @@ extension Node {
     if space.capacity != nil {
       engine.setHeadroom(bytes: space.isHeadroomReleased || quota.isNearlyFull ? 0 : headroomBytes)
     }
-    // Retry a failed write with the smallest segment that holds it.
+    // Retry a failed write with the smallest segment that holds it. Once space has returned, the
+    // remaining writes share segments again, because each new segment takes several syncs.
+    let mayBeShort = space.capacity == nil || disk.isNearlyFull || quota.isNearlyFull
+    let needsSmallest = isWaitingForSpace || diskFull != nil && mayBeShort
     let divisor = disk.isNearlyFull ? 64 : 16
-    engine.limitSegments(toBytes: diskFull != nil ? 0 : disk.limit / divisor)
+    engine.limitSegments(toBytes: needsSmallest ? 0 : disk.limit / divisor)
   }
 
   /// Compacts the log, and starts a snapshot if space or a lagging follower calls for one.
