@@ -185,6 +185,14 @@ extension RaftCore {
     }
   }
 
+  /// Whether this node is a leader with a follower that has reported a full disk.
+  package var isAnyFollowerFull: Bool {
+    switch role {
+    case .leader(let leader): leader.isAnyFollowerFull
+    default: false
+    }
+  }
+
   /// The last entry that is both committed and locally durable.
   package var durableCommit: LogPosition? {
     server.log.position(at: min(server.log.commit, server.log.durable))

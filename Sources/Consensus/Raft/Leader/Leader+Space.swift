@@ -15,8 +15,10 @@ extension Leader {
 
   /// Returns whether followers have reported full disks, and no quorum with space remains.
   func areFollowersFull(_ server: borrowing ServerState) -> Bool {
-    peers.indices.contains { peers[$0].isDiskFull } && !quorumHasSpace(server)
+    isAnyFollowerFull && !quorumHasSpace(server)
   }
+
+  var isAnyFollowerFull: Bool { peers.indices.contains { peers[$0].isDiskFull } }
 
   /// Returns whether the reachable voters with space form a quorum.
   private func quorumHasSpace(_ server: borrowing ServerState) -> Bool {

@@ -6,7 +6,7 @@ import Raft
 package struct LogSpace: Sendable {
   package enum Pressure: Sendable {
     case none
-    /// Less than a quarter of the limit is available.
+    /// Less than a quarter of the limit is available, or a follower is full.
     case low
     /// The node rejects growth, because of its own disk or those of its followers.
     case full
@@ -39,13 +39,16 @@ extension Node {
 
   package var logSpace: LogSpace {
     let (quota, disk) = (quotaBudget, diskBudget)
-    let isLow = quota.available < quota.limit / 4 || disk.available < disk.limit / 4
+    // The leader does not know the capacity of a full follower, so it assumes a small one.
+    let followerLimit = core.isAnyFollowerFull ? 64 << 20 : Int.max
+    let isLow =
+      quota.available < quota.limit / 4 || disk.available < disk.limit / 4 || followerLimit < .max
     return LogSpace(
       segments: engine.manifest.segments.compactMap { segment in
         guard let end = segment.end, end.index <= applied else { return nil }
         return (end.index, segment.seal?.size ?? end.offset)
       },
-      limitBytes: min(quota.limit, disk.limit),
+      limitBytes: min(quota.limit, disk.limit, followerLimit),
       relocationBytesMax: isOutOfSpace ? 0 : min(quota.relocationBytesMax, disk.relocationBytesMax),
       pressure: isDiskFull || core.areFollowersFull ? .full : isLow ? .low : .none)
   }
