@@ -161,8 +161,8 @@ def test_snapshots_tells_an_unknown_format_from_corruption(node):
     node.stop()
     [file] = node.log.path.glob(f"snapshot-{index}-*")
     key = file.read_bytes().rindex(b"key")
-    # Change the version of the record, and then its length.
-    for offset in (key - 5, key - 9):
+    # Change the kind of the element, and then the length of its key.
+    for offset in (key - 5, key - 4):
         forge(file, offset)
         assert "in an unknown format" in walinspect("snapshots", node.log).stdout
     overwrite(file, key, b"HARM")
