@@ -73,6 +73,55 @@ import Testing
 
   /// An entry with a session command uses format version 2, so that a release without session
   /// support cannot misinterpret it. Other entries still use version 1.
+  /// Returns a keyspace with a session, and a group on a stream of `count` records.
+  private func makeStream(count: Int, replyBytesMax: Int = 1 << 20) throws -> Keyspace {
+    var keyspace = Keyspace(replyBytesMax: replyBytesMax)
+    let lines = (1...count).map { "XADD s \($0) f v" } + ["XGROUP CREATE s g 0", "RAFT SESSION"]
+    _ = try keyspace.apply(
+      Transaction(time: 1, requests: lines.map { .command(Shell.arguments($0)) }))
+    return keyspace
+  }
+
+  @Test(arguments: ["RAFT SESSION 1 1 XREADGROUP GROUP g c STREAMS s 0", "XAUTOCLAIM s g c 0 0"])
+  func recordListsOfWritesShareTheReplyBudget(_ line: String) throws {
+    var keyspace = try makeStream(count: 100, replyBytesMax: 20_000)
+    let lines = ["XREADGROUP GROUP g c STREAMS s >"] + Array(repeating: line, count: 50)
+    let replies = try keyspace.apply(
+      Transaction(time: 2, requests: lines.map { .command(Shell.arguments($0)) }))
+    #expect(PendingReply.retainedBytes(of: replies) < 40_000)
+    #expect(Shell.text(replies[50].reply).hasPrefix("-REPLYDROPPED"))
+  }
+
+  @Test func longRangesInASessionAreNotCached() throws {
+    var (keyspace, options) = (try makeStream(count: 1000), ExecOptions())
+    options.session = RequestNumber(session: 1, number: 1)
+    let ranges = Array(repeating: Shell.arguments("XRANGE s - +"), count: 70)
+    let transaction = Transaction(time: 2, requests: [.exec(ranges, options)])
+    _ = try keyspace.apply(transaction)
+    #expect(Shell.text(try keyspace.apply(transaction)[0].reply).hasPrefix("-REPLYDROPPED"))
+  }
+
+  @Test(arguments: [
+    ["XPENDING s g IDLE 9999 - + 1"], ["KEYS *x"],
+    ["XRETENTION SETDEFAULT MAXLEN 5000", "XRETENTION SETDEFAULT"],
+  ])
+  func transactionCannotRepeatSlowCommandsWithoutLimit(_ lines: [String]) throws {
+    var keyspace = try makeStream(count: 1000, replyBytesMax: 20_000)
+    let setup = ["XREADGROUP GROUP g c STREAMS s >"] + (0..<1000).map { "SET k\($0) v" }
+    _ = try keyspace.apply(
+      Transaction(time: 2, requests: setup.map { .command(Shell.arguments($0)) }))
+    let commands = (0..<20).flatMap { _ in lines.map(Shell.arguments) }
+    let reply = try keyspace.apply(Transaction(time: 3, requests: [.exec(commands)]))[0].reply
+    guard case .array(let items) = reply else { throw CommandError("EXEC returned \(reply)") }
+    #expect(!Shell.text(items[0]).hasPrefix("-") && Shell.text(items.last!).hasPrefix("-ERR"))
+  }
+
+  @Test func longConsumerNameIsRejected() {
+    var shell = Shell()
+    let name = String(repeating: "n", count: 1025)
+    #expect(shell.run("XREADGROUP GROUP g \(name) STREAMS s >").contains("(limit 1024)"))
+  }
+
   @Test func leastRecentlyUsedSessionsAreEvicted() {
     var table = SessionTable<Reply>()
     let first = table.open()

@@ -120,8 +120,9 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
     return session.reply.map(RequestStatus.duplicate) ?? .replyDropped
   }
 
-  /// Records the reply to a request that `status(of:in:)` reported as new.
-  package mutating func record(_ sequence: UInt64, in session: UInt64, reply: Reply) {
+  /// Records the reply to a request that `status(of:in:)` reported as new. Pass `nil` for a reply
+  /// that is too large to cache.
+  package mutating func record(_ sequence: UInt64, in session: UInt64, reply: Reply?) {
     precondition(sessions[session] != nil, "cannot record a request for an unknown session")
     clock += 1
     store(Session(lastSequence: sequence, reply: reply, lastUsed: clock), as: session)

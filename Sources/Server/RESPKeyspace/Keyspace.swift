@@ -251,7 +251,8 @@ package struct Keyspace: Sendable {
   ///
   /// As in Redis, the key counts as written for `WATCH` only if records were added or removed.
   mutating func modifyStream<T>(
-    _ key: [UInt8], _ body: (inout RecordStream, inout LogUsage) throws(CommandError) -> T
+    _ key: [UInt8], wakesReaders: Bool = true,
+    _ body: (inout RecordStream, inout LogUsage) throws(CommandError) -> T
   ) throws(CommandError) -> T {
     guard var stream = items[key, default: .missing].value.takeStream() else {
       preconditionFailure("the key does not hold a stream")
@@ -264,7 +265,7 @@ package struct Keyspace: Sendable {
     if version == 0 { stream.addedCount = Int64(stream.records.count) }
     usedBytes += stream.memoryBytes - bytes
     trimDeadlines.move(stream.key, from: deadline, to: stream.trimDeadline)
-    changedStreams?.insert(key)
+    if wakesReaders { changedStreams?.insert(key) }
     let isWritten = exchange(&stream.hasRecordChanges, with: false)
     func store(_ item: inout Item, version: LogIndex) {
       item.value = .stream(stream)
@@ -285,7 +286,7 @@ package struct StreamChanges: Sendable {
 
   package init() {}
 
-  fileprivate mutating func insert(_ key: [UInt8]) {
+  mutating func insert(_ key: [UInt8]) {
     if keys.last != key, seen.insert(key).inserted { keys.append(key) }
   }
 }

@@ -235,6 +235,10 @@ def test_deliveries_on_a_full_quota_leave_space_for_the_trim(cluster):
         with pytest.raises(redis.ResponseError, match="MISCONF"):
             while connection.xreadgroup("g", "c", {"s": ">"}, count=1):
                 delivered += 1
+        with pytest.raises(redis.ResponseError, match="kept for large deletions"):
+            connection.xack("s", "g", 1)
+        with pytest.raises(redis.ResponseError, match="kept for large deletions"):
+            connection.delete("missing")
     assert delivered > 20
     assert node.call("XTRIM", "s", "MAXLEN", 1) > 0
     cluster.wait_until(lambda: try_append(node, "s", [number + 4]), "appends work again")

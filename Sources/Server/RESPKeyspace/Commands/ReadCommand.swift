@@ -90,7 +90,7 @@ extension Keyspace {
     do throws(CommandError) {
       var available = budget
       let reply = try evaluate(command, &available)
-      budget -= reply.estimatedSize
+      budget = min(available, budget - reply.estimatedSize)
       return reply
     } catch {
       // The failed read may have taken as long as one that uses up the budget.
@@ -99,7 +99,8 @@ extension Keyspace {
     }
   }
 
-  /// Executes a read. A read that builds a long list stops when `budget` is used up.
+  /// Executes a read. A read that builds a long list stops when `budget` is used up. A read that
+  /// examines many elements also deducts that work, which limits the reads after it.
   private func evaluate(_ command: ReadCommand, _ budget: inout Int) throws(CommandError) -> Reply {
     let now = max(clock, Int64(clamping: localTime))
     return switch command {

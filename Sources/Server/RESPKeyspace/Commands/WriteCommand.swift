@@ -161,7 +161,7 @@ extension WriteCommand {
     case .xsetid: self = .setStreamID(try StreamSetID(&arguments))
     case .xreadgroup: self = .readGroup(try StreamRead(&arguments, isGroupRead: true))
     case .xack:
-      let (key, group) = (arguments.next(), MemberName(arguments.next()))
+      let (key, group) = (arguments.next(), try arguments.nextMemberName())
       self = .acknowledge(key, group: group, try arguments.remainingStreamIDs())
     case .xclaim: self = .claim(try Claim(&arguments))
     case .xautoclaim: self = .autoClaim(try AutoClaim(&arguments))

@@ -12,7 +12,7 @@ struct ClaimTarget: Hashable, Sendable {
 
   fileprivate init(_ arguments: inout Arguments, command: String) throws(CommandError) {
     (key, group, consumer) = (
-      arguments.next(), MemberName(arguments.next()), MemberName(arguments.next())
+      arguments.next(), try arguments.nextMemberName(), try arguments.nextMemberName()
     )
     idleMin = try arguments.nextInteger(or: "Invalid min-idle-time argument for \(command)")
   }
@@ -80,6 +80,11 @@ package struct AutoClaim: Hashable, Sendable {
   private(set) var target: ClaimTarget
   fileprivate let start: StreamID
   fileprivate var count = 100
+
+  /// The memory of as many deliveries as the command can make.
+  package var growthBytesMax: Int {
+    min(count, Keyspace.deliveriesMax) * ConsumerGroup.deliveryBytes
+  }
 
   /// The number of pending records to examine for each one that may be claimed.
   fileprivate static let attemptsFactor = 10

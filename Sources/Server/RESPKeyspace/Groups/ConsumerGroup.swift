@@ -13,6 +13,20 @@ package struct MemberName: Hashable, Comparable, Sendable {
   }
 }
 
+extension Arguments {
+  /// Consumes a name. Its length is limited, because it is compared for each delivered record.
+  @_lifetime(self: copy self)
+  mutating func nextMemberName() throws(CommandError) -> MemberName {
+    let (bytes, limit) = (next(), 1024)
+    guard bytes.count <= limit else {
+      throw CommandError(
+        "ERR a group or consumer name has \(bytes.count) bytes (limit \(limit)); use a shorter name"
+      )
+    }
+    return MemberName(bytes)
+  }
+}
+
 /// The position of a consumer group in its stream, and the records that await acknowledgement.
 ///
 /// Invariant: each pending ID is in the list of exactly the consumer that its delivery names.
@@ -107,13 +121,13 @@ extension Keyspace {
     try stream(key)?.groups[name] != nil
   }
 
-  /// Modifies a group that exists, in place.
+  /// Modifies a group that exists, in place. Blocked readers are not checked.
   mutating func modifyGroup<T>(
     _ name: MemberName, in key: [UInt8], _ body: (inout ConsumerGroup, RecordStream, LogUsage) -> T
   ) throws(CommandError) -> T {
     var hasChanged = false
     defer { if hasChanged { hasGroupChanged = true } }
-    return try modifyStream(key) { stream, usage in
+    return try modifyStream(key, wakesReaders: false) { stream, usage in
       stream.modifyGroup(name) { [usage] group, stream in
         defer { hasChanged = exchange(&group.hasChanged, with: false) }
         return body(&group, stream, usage)

@@ -48,12 +48,12 @@ extension Command {
       throw .arity("xgroup", subcommand: name)
     default: throw .unknownSubcommand(subcommand, of: "XGROUP")
     }
-    let (key, group) = (arguments.next(), MemberName(arguments.next()))
+    let (key, group) = (arguments.next(), try arguments.nextMemberName())
     let action: GroupCommand.Action
     switch name {
     case "destroy": action = .destroy
-    case "createconsumer": action = .createConsumer(MemberName(arguments.next()))
-    case "delconsumer": action = .deleteConsumer(MemberName(arguments.next()))
+    case "createconsumer": action = .createConsumer(try arguments.nextMemberName())
+    case "delconsumer": action = .deleteConsumer(try arguments.nextMemberName())
     default:
       let (id, isCreate) = (arguments.next(), name == "create")
       let optionCount = arguments.remaining
@@ -108,6 +108,7 @@ extension Keyspace {
       return try modifyStream(key) { stream, _ in .flag(stream.setGroup(nil, named: name)) }
     case (_, false): throw .noGroup(name, in: key)
     case (.setID(let position), true):
+      changedStreams?.insert(key)
       return try modifyGroup(name, in: key) { group, stream, _ in
         group.move(to: position.id ?? stream.lastID, readCount: position.readCount)
         return .ok

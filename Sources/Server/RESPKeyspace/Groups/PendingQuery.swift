@@ -17,7 +17,7 @@ package struct PendingQuery: Hashable, Sendable {
   fileprivate var filter: Filter?
 
   init(_ arguments: inout Arguments) throws(CommandError) {
-    (key, group) = (arguments.next(), MemberName(arguments.next()))
+    (key, group) = (arguments.next(), try arguments.nextMemberName())
     guard !arguments.isAtEnd else { return }
     guard (3...6).contains(arguments.remaining) else { throw .syntax }
     let idleMin = arguments.consumeKeyword("IDLE") ? try arguments.nextInteger() : 0
@@ -26,7 +26,7 @@ package struct PendingQuery: Hashable, Sendable {
     let count = Int(max(try arguments.nextInteger(), 0))
     filter = Filter(
       idleMin: idleMin, first: try StreamID(rangeStart: first), last: try StreamID(rangeEnd: last),
-      count: count, consumer: arguments.isAtEnd ? nil : MemberName(arguments.next()))
+      count: count, consumer: try arguments.isAtEnd ? nil : arguments.nextMemberName())
   }
 }
 
@@ -53,8 +53,12 @@ extension Keyspace {
       candidates = AnySequence(
         ids.ascending(from: filter.first).lazy.map { (key: $0.key, value: group.pending[$0.key]!) })
     }
-    let selected = candidates.lazy.prefix { $0.key <= filter.last }
-      .filter { filter.idleMin == 0 || now - $0.value.time >= filter.idleMin }.prefix(filter.count)
+    var examined = 0
+    defer { budget -= 16 * examined }
+    let selected = candidates.lazy.prefix { $0.key <= filter.last }.filter { _, delivery in
+      examined += 1
+      return filter.idleMin == 0 || now - delivery.time >= filter.idleMin
+    }.prefix(filter.count)
     return try array(selected, &budget) { element, _ in
       let (id, delivery) = element
       let idle = max(now - delivery.time, 0)

@@ -54,6 +54,7 @@ extension Keyspace {
       keys.append(.bulk(key))
       budget -= key.count + 16
     }
+    budget -= (Self.matchStepsMax - steps) / 2
     if scan.count != nil { return .array([.bulk(isComplete ? "0" : "\(cursor)"), .array(keys)]) }
     guard isComplete else {
       throw .tooLarge("the keys exceed \(replyBytesMax) bytes; use SCAN instead of KEYS")

@@ -113,16 +113,13 @@ struct RecordReferences: DeferredElements {
   let ids: [StreamID]
   let estimatedSize: Int
 
-  /// A longer list exceeds the size of the replies that a session caches.
-  private static let countMax = 1 << 16
-
   init(source: (key: [UInt8], serial: UInt64), isSingleRecord: Bool, ids: [StreamID]) {
     (self.source, self.isSingleRecord, self.ids) = (source, isSingleRecord, ids)
     estimatedSize = 64 + source.key.count + 16 * ids.count
   }
 
   init(_ list: RecordList) {
-    let ids = IteratorSequence(list).prefix(Self.countMax).map(\.id)
+    let ids = IteratorSequence(list).map(\.id)
     self.init(source: list.source, isSingleRecord: list.isSingleRecord, ids: ids)
   }
 

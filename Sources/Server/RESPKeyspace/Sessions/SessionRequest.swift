@@ -62,17 +62,27 @@ extension Keyspace {
 
   /// Caches the reply to a new request.
   mutating func record(_ reply: Reply, for request: RequestNumber) {
-    let cached = reply.replacingDeferred { RecordReferences($0 as! RecordList) }
+    // Measure first, because a range of any length has a small `RecordList`.
+    var bytes = 0
+    reply.forEachDeferred { bytes += ($0 as! RecordList).count * MemoryLayout<StreamID>.size }
+    let cached =
+      bytes > SessionTable<Reply>.replyBytesMax
+      ? nil : reply.replacingDeferred { RecordReferences($0 as! RecordList) }
     sessions.record(request.number, in: request.session, reply: cached)
   }
 
-  /// Returns the reply to a request that must not be executed, or `nil` if the request is new.
+  /// Replaces the record IDs in a cached reply with the records at their current locations.
+  func resolve(cached reply: Reply) -> Reply {
+    reply.replacingDeferred { ($0 as? RecordReferences)?.resolve(in: self) ?? $0 }
+  }
+
+  /// Returns the reply to a request that must not be executed, or `nil` if the request is new. Pass
+  /// it to `resolve(cached:)` before sending it.
   func replyToRetry(of request: RequestNumber) -> Reply? {
     let (number, session) = (request.number, request.session)
     return switch sessions.status(of: number, in: session) {
     case .new: nil
-    case .duplicate(let reply):
-      reply.replacingDeferred { ($0 as! RecordReferences).resolve(in: self) }
+    case .duplicate(let reply): reply
     case .replyDropped:
       .error(
         "REPLYDROPPED request \(number) was executed, but its reply was too large to keep; "

@@ -1,5 +1,5 @@
 internal import DequeModule
-import LogBuffers
+package import LogBuffers
 package import LogFormat
 import RESPCodec
 import RaftSessions
@@ -67,6 +67,18 @@ extension ByteReader {
 }
 
 extension Keyspace {
+  /// Returns whether a transaction is worth the last free space of a disk. It is if a snapshot can
+  /// reclaim that space, or if it releases the start of the log or deletes at least 256 KiB.
+  package func justifiesScarceSpace(_ payload: Bytes) -> Bool {
+    guard logUsage.firstIndex != nil,
+      let transaction = try? CommittedTransaction(decoding: payload.span)
+    else { return true }
+    var copy = self
+    _ = copy.apply(transaction, at: appliedIndex + 1, isAwaited: false)
+    let freed = usedBytes - copy.usedBytes + logUsage.liveBytes - copy.logUsage.liveBytes
+    return copy.logUsage.firstIndex != logUsage.firstIndex || freed >= 256 << 10
+  }
+
   /// Applies a transaction. As in Redis, a failed command does not stop the remaining commands.
   ///
   /// - Parameters:
@@ -135,7 +147,7 @@ private struct TransactionRun {
   {
     if let session = options.session, let reply = keyspace.replyToRetry(of: session) {
       steps.removeFirst(count)
-      return .ready(reply)
+      return .ready(admit(reply, keyspace))
     }
     guard keyspace.isUnchanged(options.watches) else {
       steps.removeFirst(count)
@@ -150,14 +162,13 @@ private struct TransactionRun {
     let localLimit = exchange(&keyspace.replyBytesMax, with: Self.sessionBudget)
     for _ in 0..<count {
       switch nextCommand() {
-      case .write(let write): replies.append(apply(write, to: &keyspace, &budget))
+      case .write(let write): replies.append(Self.apply(write, to: &keyspace, at: time, &budget))
       case .read(let read): replies.append(keyspace.execute(read, &budget))
       }
     }
     keyspace.replyBytesMax = localLimit
     keyspace.record(.array(replies), for: session)
-    self.budget -= Self.sessionBudget - budget
-    return .ready(.array(replies))
+    return .ready(admit(.array(replies), keyspace))
   }
 
   private mutating func apply(_ command: consuming Command, to keyspace: inout Keyspace)
@@ -166,9 +177,8 @@ private struct TransactionRun {
     switch consume command {
     case .write(let write):
       remainingWrites -= 1
-      var budget = budget
-      defer { self.budget = budget }
-      return .ready(apply(write, to: &keyspace, &budget))
+      let reply = Self.apply(write, to: &keyspace, at: time, &budget)
+      return .ready(admit(reply, keyspace))
     case .read where !isAwaited: return .ready(.null)
     // Defer a read only if no write follows it. A deferred read holds a copy of the keyspace,
     // which would force later writes to copy the values that they modify.
@@ -178,8 +188,26 @@ private struct TransactionRun {
     }
   }
 
-  private func apply(
-    _ write: consuming WriteCommand, to keyspace: inout Keyspace, _ budget: inout Int
+  /// Charges a list that a write or a retry returns to the budget, and locates its cached records.
+  private mutating func admit(_ reply: Reply, _ keyspace: borrowing Keyspace) -> Reply {
+    switch reply {
+    case .array, .pairs, .deferred: break
+    default: return reply
+    }
+    guard isAwaited else { return .null }
+    guard budget > 0 || reply.estimatedSize <= 256 else {
+      return .error(
+        "REPLYDROPPED the request was executed, but the replies of its pipeline exceed "
+          + "\(keyspace.replyBytesMax) bytes; read less data per pipeline")
+    }
+    let resolved = keyspace.resolve(cached: reply)
+    budget -= resolved.estimatedSize
+    return resolved
+  }
+
+  private static func apply(
+    _ write: consuming WriteCommand, to keyspace: inout Keyspace, at time: UInt64,
+    _ budget: inout Int
   ) -> Reply {
     let isRead = write.repliesWithStoredValue
     let reply = keyspace.apply(write, at: time)

@@ -122,7 +122,9 @@ extension Keyspace {
 
   /// Like `execute`, for a keyspace that is over its memory limit. The writes are rejected.
   package func executeWithoutGrowth(_ requests: [Request], bytesMax: Int, _ emit: (Reply) -> Void) {
-    let replies = requests.lazy.map { $0.isWrite ? .ready(rejection(of: $0)) : deferReads($0) }
+    let replies = requests.lazy.map {
+      $0.isWrite ? .ready(resolve(cached: rejection(of: $0))) : deferReads($0)
+    }
     PendingReply.evaluate(replies, bytesMax, emit)
   }
 

@@ -34,7 +34,7 @@ extension Command {
     case ("groups", 1): info = StreamInfo(key: arguments.next(), subject: .groups)
     case ("consumers", 2):
       info = StreamInfo(
-        key: arguments.next(), subject: .consumers(group: MemberName(arguments.next())))
+        key: arguments.next(), subject: .consumers(group: try arguments.nextMemberName()))
     case ("help", 0):
       self = .help(
         "XINFO", "CONSUMERS <key> <group>", "GROUPS <key>", "STREAM <key> [FULL [COUNT <count>]]")

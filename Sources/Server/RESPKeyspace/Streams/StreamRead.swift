@@ -48,7 +48,8 @@ extension StreamRead {
         count = limit > 0 ? Int(limit) : nil
       } else if arguments.remaining > 2, arguments.consumeKeyword("GROUP") {
         guard isGroupRead else { throw .requiresConsumerGroup("GROUP") }
-        consumer = Consumer(group: MemberName(arguments.next()), name: MemberName(arguments.next()))
+        consumer = Consumer(
+          group: try arguments.nextMemberName(), name: try arguments.nextMemberName())
       } else if arguments.consumeKeyword("NOACK") {
         guard isGroupRead else { throw .requiresConsumerGroup("NOACK") }
         acknowledges = false

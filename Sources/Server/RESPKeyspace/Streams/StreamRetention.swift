@@ -131,7 +131,12 @@ extension Keyspace {
       }
       try modifyStream(key) { stream, _ in stream.retention = policy }
     case .setDefault(let policy) where policy != defaultRetention:
-      defaultRetention = policy
+      // The change visits every stream, so a transaction must not repeat it.
+      guard deliveryBudget > 0 else {
+        throw CommandError(
+          "ERR this transaction has done too much work; set the default separately")
+      }
+      (defaultRetention, deliveryBudget) = (policy, 0)
       for (_, key) in streamKeys.elements { enforceRetention(of: key) }
     case .setDefault: break
     }

@@ -39,15 +39,19 @@ struct RequestBatch {
     deliveryBytes += Self.deliveryBytes(of: arguments)
   }
 
-  /// Returns the memory that a command's deliveries to a consumer group can add to the keyspace.
+  /// Returns the memory that a command's deliveries to a consumer group can add to the keyspace. The
+  /// value also stands for their work, so other slow commands have one too.
   private static func deliveryBytes(of arguments: [[UInt8]]) -> Int {
-    guard arguments.count >= 7,
-      case let name = arguments[SessionRequest.matches(arguments) ? 4 : 0],
-      name.matchesKeyword("XREADGROUP")
+    let position = SessionRequest.matches(arguments) ? 4 : 0
+    // Avoid parsing other commands. XREADGROUP, XAUTOCLAIM and XRETENTION all have ten letters.
+    guard position < arguments.count, arguments[position].count == 10,
+      case .write(var write)? = try? Command(arguments)
     else { return 0 }
-    return switch try? Command(arguments) {
-    case .write(.readGroup(let read))?, .write(.session(.perform(.readGroup(let read), _)))?:
-      read.growthBytesMax
+    if case .session(.perform(let inner, _)) = write { write = inner }
+    return switch write {
+    case .readGroup(let read): read.growthBytesMax
+    case .autoClaim(let claim): claim.growthBytesMax
+    case .setRetention(.setDefault): deliveryBytesMax
     default: 0
     }
   }

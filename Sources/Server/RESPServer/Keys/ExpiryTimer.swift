@@ -1,6 +1,7 @@
 import LogBuffers
 import RESPKeyspace
 import RaftLog
+import RaftNode
 
 /// Proposes an empty transaction when a key or a record is due to expire, while this node leads.
 ///
@@ -17,6 +18,8 @@ final class ExpiryTimer: @unchecked Sendable {
 
   /// The least time between two proposals.
   private static let interval = Duration.milliseconds(10)
+  /// The same while the disks are full, when each entry uses the space for deletions.
+  private static let fullDiskInterval = Duration.seconds(1)
   /// The delay after a failed proposal, and between a follower's checks whether it leads.
   private static let retryInterval = Duration.milliseconds(100)
   /// The longest wait, because the wall clock can be set at any time.
@@ -40,8 +43,10 @@ final class ExpiryTimer: @unchecked Sendable {
     }
     isProposing = true
     let payload = Transaction(time: now, requests: []).encoded
-    node.perform(payload: payload, fence: term, freesSpace: true) { [self] result in
-      let delay = (try? result.get()) == nil ? Self.retryInterval : Self.interval
+    let isFull = node.preparedRuntime.logSpace?.pressure == .full
+    node.performWithoutGrowth(payload, fence: term) { [self] result in
+      let hasFailed = (try? result.get()) == nil
+      let delay = isFull ? Self.fullDiskInterval : hasFailed ? Self.retryInterval : Self.interval
       host.execute { [self] in
         host.execute(at: host.now + delay) { [self] in
           isProposing = false

@@ -327,10 +327,12 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       switch result {
       case .success(let part): connection.addPart(.large(part), isLast: reply.isComplete)
       case .failure(let error) where !reply.hasStarted:
-        let text = "IOERR cannot read a stream record: \(error.message). Any writes were applied"
+        let text =
+          "IOERR cannot read stream \(reply.partDescription): \(error.message). Any writes were applied"
         connection.addPart(.small(.error(text), .resp2), isLast: true)
       // The protocol has no way to end a reply early.
-      case .failure(let error): return disconnect("cannot read a stream record: \(error.message)")
+      case .failure(let error):
+        return disconnect("cannot read stream \(reply.partDescription): \(error.message)")
       }
       process()
     }

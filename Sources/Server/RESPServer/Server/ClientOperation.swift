@@ -121,11 +121,13 @@ final class ClientOperation: @unchecked Sendable {
     switch work {
     case .admit(let batch): admit(batch)
     case .write(let entry, _):
-      let deletions = (spaceWait?.proposesDeletions == true ? spaceWait?.deletions : nil).map {
-        Transaction.replacingTime(in: $0.payload, with: service.host.wallClockMilliseconds)
+      guard let wait = spaceWait, wait.proposesDeletions, let deletions = wait.deletions else {
+        return service.log.perform(payload: entry) { [self] in handleWriteResult($0) }
       }
-      service.log.perform(payload: deletions ?? entry, freesSpace: deletions != nil) { [self] in
-        handleWriteResult($0)
+      let now = service.host.wallClockMilliseconds
+      service.log.performWithoutGrowth(Transaction.replacingTime(in: deletions.payload, with: now))
+      {
+        [self] in handleWriteResult($0)
       }
     case .poll(let request, _, _) where request.batch.isWrite:
       service.log.attemptRead { [self] in executeRead(on: $0) }
@@ -303,10 +305,12 @@ final class ClientOperation: @unchecked Sendable {
     let wait =
       spaceWait
       ?? SpaceWait(
-        DeletionEntry(entry, includesDeliveries: service.log.preparedRuntime.hasDeletionMargin),
+        DeletionEntry(entry),
         error: error.reply, deadline: now + Self.spaceTimeout)
     spaceWait = wait
-    guard !wait.proposesDeletions else { return !hasTimedOut }
+    guard !wait.proposesDeletions else {
+      return !hasTimedOut && error.message != ReplicatedLogError.onlyLargeDeletions.message
+    }
     // All nodes take their snapshots at about the same time, so the leader may soon have space.
     if service.log.preparedRuntime.isTakingSnapshot { wait.deadline = now + Self.spaceTimeout }
     if !hasTimedOut, now < wait.deadline, wait.deletions?.omitted.isEmpty != true { return true }

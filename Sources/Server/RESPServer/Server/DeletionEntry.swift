@@ -1,6 +1,8 @@
 import LogBuffers
+import LogFormat
 import RESPCodec
 import RESPKeyspace
+import RaftLog
 
 /// The part of a log entry that the cluster accepts while its disks are full.
 ///
@@ -12,13 +14,10 @@ struct DeletionEntry {
   let omitted: [Int]
 
   /// Returns `nil` unless `entry` contains a write that cannot add data.
-  ///
-  /// Deliveries let consumers drain a stream, but free no space themselves. Exclude them before they
-  /// use up the space that the deletions need.
-  init?(_ entry: Bytes, includesDeliveries: Bool) {
+  init?(_ entry: Bytes) {
     guard var transaction = try? Transaction(decoding: entry) else { return nil }
     let requests = transaction.requests
-    let canGrow = requests.map { $0.canGrow || !includesDeliveries && $0.canDeliver }
+    let canGrow = requests.map(\.canGrow)
     transaction.requests = requests.indices.filter { !canGrow[$0] }.map { requests[$0] }
     guard transaction.requests.contains(where: \.isWrite) else { return nil }
     omitted = requests.indices.filter { canGrow[$0] }
@@ -29,4 +28,34 @@ struct DeletionEntry {
   func merge(_ replies: [PendingReply], error: Reply) -> [PendingReply] {
     omitted.reduce(into: replies) { $0.insert(.ready(error), at: $1) }
   }
+}
+
+extension ReplicatedStateMachine<KeyspaceMachine> {
+  /// Performs a transaction that adds no data, even if the disks are full. Call this on the event
+  /// loop.
+  ///
+  /// While stream records keep the log from being compacted, every entry permanently uses some of the
+  /// space that is left for deletions. The second half of that space is therefore kept for the
+  /// entries that can end the shortage.
+  func performWithoutGrowth(
+    _ payload: Bytes, fence: Term? = nil,
+    _ reply: @escaping @Sendable (Result<KeyspaceMachine.Output, ReplicatedLogError>) -> Void
+  ) {
+    guard !preparedRuntime.hasDeletionMargin else {
+      return perform(payload: payload, fence: fence, freesSpace: true, reply)
+    }
+    readImmediately { [self] result in
+      guard (try? result.get().keyspace.justifiesScarceSpace(payload)) == false else {
+        return perform(payload: payload, fence: fence, freesSpace: true, reply)
+      }
+      reply(.failure(.onlyLargeDeletions))
+    }
+  }
+}
+
+extension ReplicatedLogError {
+  static let onlyLargeDeletions = ReplicatedLogError(
+    .storage,
+    "the disk or the log quota is full, and the remaining space is kept for large deletions; trim "
+      + "the oldest stream records, delete at least 256 KiB with one command, or add space")
 }

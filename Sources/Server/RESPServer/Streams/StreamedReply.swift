@@ -60,6 +60,14 @@ final class StreamedReply: @unchecked Sendable {
     return partBodyBytes + 64 * part.count + 64
   }
 
+  /// The IDs of the prepared part, for error messages.
+  var partDescription: String {
+    guard let first = part.first?.record.id, let last = part.last?.record.id else {
+      return "records"
+    }
+    return first == last ? "record \(first)" : "records \(first) to \(last)"
+  }
+
   private var isPartFull: Bool {
     partBodyBytes >= Self.partBytes || part.count >= Self.partRecordsMax
   }
