@@ -176,6 +176,6 @@ def test_recovery_keeps_stream_records_from_before_the_snapshot(cluster):
     write(node, "key", "value")
     node.call("RAFT", "SNAPSHOT")
     node.kill()
-    recover_quorum(node, "--into", "recovered")
+    recover_quorum(node, "--into", "new")
     start_recovered(node)
     assert node.call("XRANGE", "events", "-", "+") == [["1-0", ["field", "value"]]]
