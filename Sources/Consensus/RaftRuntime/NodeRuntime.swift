@@ -61,6 +61,9 @@ package final class NodeRuntime: Sendable {
   /// The log's disk usage, or nil unless the node is running. Call this on the event loop.
   package var logSpace: LogSpace? { loop.stage.member?.node.logSpace }
 
+  /// The commit index, or 0 unless the node is running. Call this on the event loop.
+  package var commitIndex: LogIndex { loop.stage.member?.node.commitIndex ?? 0 }
+
   /// See `Node.hasDeletionMargin`. Call this on the event loop.
   package var hasDeletionMargin: Bool { loop.stage.member?.node.hasDeletionMargin ?? true }
 

@@ -72,6 +72,9 @@ extension ByteWriter {
 
   /// Writes an integer, or the header of an aggregate or a bulk string.
   package mutating func writeLine(_ prefix: TypePrefix, _ value: Int) {
+    if (0...9).contains(value) {
+      return u32(0x0A0D_3000 | UInt32(value) << 8 | UInt32(UInt8(ascii: prefix)))
+    }
     u8(UInt8(ascii: prefix))
     if value < 0 { u8(UInt8(ascii: "-")) }
     decimal(UInt64(value.magnitude))

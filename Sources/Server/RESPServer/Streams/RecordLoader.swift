@@ -7,7 +7,10 @@ import RaftLog
 /// Reads the bodies of stream records from the log, through a cache.
 ///
 /// The disk reads run on the reader lane. Only a few are in flight at a time, because replication
-/// shares that lane. Use this class only on the event loop.
+/// shares that lane. A read of old entries that overlaps with a commit is delayed by twice its
+/// duration, which leaves CPU time and disk bandwidth to the writers.
+///
+/// Use this class only on the event loop.
 final class RecordLoader: @unchecked Sendable {
   typealias Completion = (Result<[Bytes], ReplicatedLogError>) -> Void
 
@@ -34,6 +37,9 @@ final class RecordLoader: @unchecked Sendable {
   private var isStarting = false
 
   private static let readsMax = 4
+  /// The number of committed entries whose reads are never delayed.
+  private static let recentEntries: LogIndex = 1000
+  private static let delayMax = Duration.milliseconds(5)
   /// One read continues across this many entries without a needed record.
   private static let gapMax: LogIndex = 16
 
@@ -59,18 +65,22 @@ final class RecordLoader: @unchecked Sendable {
 
   /// Takes bodies from the cache until one is missing. Returns `true` if the load has completed.
   private func advance(_ load: Load) -> Bool {
-    let missing = load.missing
-    while let first = load.missing.first, let page = cache.page(at: load.locations[first].index) {
-      while let i = load.missing.first, load.locations[i].index < page.indices.upperBound {
-        guard let body = page.body(at: load.locations[i]) else {
-          let message = "entry \(load.locations[i].index) does not hold the stream record"
+    let (locations, missing) = (load.locations, load.missing)
+    var (bodies, next) = (exchange(&load.bodies, with: []), missing.startIndex)
+    while next < missing.endIndex, let page = cache.page(at: locations[missing[next]].index) {
+      while next < missing.endIndex, locations[missing[next]].index < page.indices.upperBound {
+        let i = missing[next]
+        guard let body = page.body(at: locations[i]) else {
+          let message = "entry \(locations[i].index) does not hold the stream record"
           load.completion(.failure(ReplicatedLogError(.storage, message)))
           return true
         }
-        load.bodies[i] = body
-        load.missing.removeFirst()
+        bodies[i] = body
+        next += 1
       }
     }
+    (load.bodies, load.missing) = (bodies, missing[next...])
+    _ = consume bodies
     if load.missing.isEmpty {
       load.completion(.success(load.bodies))
       return true
@@ -98,9 +108,16 @@ final class RecordLoader: @unchecked Sendable {
       last = index
     }
     readCount += 1
+    let (host, start, committed) = (runtime.host, runtime.host.now, runtime.commitIndex)
     runtime.readEntries(from: first, through: last) { [self] result in
       let page = result.map { PageCache.Page($0, from: first) }
-      runtime.host.execute { [self] in didRead(page, for: load) }
+      host.execute { [self] in
+        guard first + Self.recentEntries < committed, runtime.commitIndex > committed else {
+          return didRead(page, for: load)
+        }
+        let delay = min((host.now - start) * 2, Self.delayMax)
+        host.execute(at: host.now + delay) { [self] in didRead(page, for: load) }
+      }
     }
   }
 

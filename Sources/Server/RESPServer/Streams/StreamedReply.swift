@@ -122,14 +122,30 @@ final class StreamedReply: @unchecked Sendable {
 extension ByteWriter {
   /// Writes a record's body as an array of bulk strings.
   fileprivate mutating func writeFields(of body: Bytes) throws(FormatError) {
-    var reader = ByteReader(body.span)
-    var count = 0
-    while reader.remaining > 0 {
-      try reader.skip(Int(try reader.u32()))
+    let bytes = body.span
+    var (offset, count) = (0, 0)
+    while offset < bytes.byteCount {
+      offset = try bytes.field(at: offset).upperBound
       count += 1
     }
     writeLine("*", count)
-    reader = ByteReader(body.span)
-    for _ in 0..<count { writeBulk(try reader.span(Int(try reader.u32()))) }
+    offset = 0
+    for _ in 0..<count {
+      let field = try bytes.field(at: offset)
+      writeBulk(bytes.extracting(field))
+      offset = field.upperBound
+    }
+  }
+}
+
+extension RawSpan {
+  /// Returns the range of the length-prefixed string at `offset`.
+  fileprivate func field(at offset: Int) throws(FormatError) -> Range<Int> {
+    let start = offset + 4
+    guard start <= byteCount,
+      case let length = unsafe unsafeLoadUnaligned(fromByteOffset: offset, as: UInt32.self),
+      case let end = start + Int(UInt32(littleEndian: length)), end <= byteCount
+    else { throw FormatError(.truncated, "field is truncated", at: offset) }
+    return start..<end
   }
 }
