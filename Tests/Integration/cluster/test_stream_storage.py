@@ -237,6 +237,7 @@ def test_deliveries_on_a_full_quota_leave_space_for_the_trim(cluster):
                 delivered += 1
         with pytest.raises(redis.ResponseError, match="kept for large deletions"):
             connection.xack("s", "g", 1)
+        assert [connection.delete("missing") for _ in range(16)] == [0] * 16
         with pytest.raises(redis.ResponseError, match="kept for large deletions"):
             connection.delete("missing")
     assert delivered > 20

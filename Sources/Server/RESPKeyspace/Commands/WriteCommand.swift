@@ -67,6 +67,15 @@ extension WriteCommand {
     if case .session(.perform(let write, _)) = self { write.isPoll } else { isPoll }
   }
 
+  /// Whether the purpose of the command is to delete keys or records.
+  var isDeletion: Bool {
+    switch self {
+    case .delete, .clear, .getAndDelete, .deleteIfEqual, .trimStream, .deleteRecords: true
+    case .session(.perform(let write, _)): write.isDeletion
+    default: false
+    }
+  }
+
   /// Whether a bulk reply to the command is a value that stays in the keyspace, as for a read.
   var repliesWithStoredValue: Bool {
     switch self {

@@ -30,6 +30,9 @@ extension Request {
   /// Whether any command of the request can deliver records to a consumer. This parses the commands.
   package var canDeliver: Bool { containsWrite(where: \.canDeliver) }
 
+  /// Whether any command of the request deletes keys or records. This parses the commands.
+  package var hasDeletion: Bool { containsWrite(where: \.isDeletion) }
+
   private func containsWrite(where predicate: (WriteCommand) -> Bool) -> Bool {
     func matches(_ arguments: [[UInt8]]) -> Bool {
       if case .write(let write)? = try? Command(arguments) { predicate(write) } else { false }

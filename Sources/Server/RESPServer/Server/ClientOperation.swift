@@ -77,6 +77,8 @@ final class ClientOperation: @unchecked Sendable {
     var deadline: Duration
     /// Whether the attempts propose `deletions` instead of the original entry.
     var proposesDeletions = false
+    /// Whether the latest attempt counts toward `exemptDeletionsMax`.
+    var isExempt = false
 
     init(_ deletions: DeletionEntry?, error: Reply, deadline: Duration) {
       (self.error, self.deadline) = (error, deadline)
@@ -97,6 +99,9 @@ final class ClientOperation: @unchecked Sendable {
 
   /// The delay before a failed attempt is retried. `WAIT` polls at the same interval.
   static let retryInterval = Duration.milliseconds(10)
+  /// The number of small deletions that a node accepts without a margin for them. Another process
+  /// can fill the disk at once, and the first deletions after that should not fail.
+  private static let exemptDeletionsMax = 16
   /// How long a write waits for space, which is enough for a peer with space to become the leader.
   private static let spaceTimeout = Duration.seconds(1)
 
@@ -125,9 +130,12 @@ final class ClientOperation: @unchecked Sendable {
         return service.log.perform(payload: entry) { [self] in handleWriteResult($0) }
       }
       let now = service.host.wallClockMilliseconds
-      service.log.performWithoutGrowth(Transaction.replacingTime(in: deletions.payload, with: now))
-      {
-        [self] in handleWriteResult($0)
+      let payload = Transaction.replacingTime(in: deletions.payload, with: now)
+      wait.isExempt =
+        deletions.hasDeletion && service.admission.exemptDeletionCount < Self.exemptDeletionsMax
+        && !service.log.preparedRuntime.hasDeletionMargin
+      service.log.performWithoutGrowth(payload, exempt: wait.isExempt) { [self] in
+        handleWriteResult($0)
       }
     case .poll(let request, _, _) where request.batch.isWrite:
       service.log.attemptRead { [self] in executeRead(on: $0) }
@@ -277,6 +285,11 @@ final class ClientOperation: @unchecked Sendable {
   private func finish(with output: Output) {
     if output.replies.isEmpty, output.remainder != nil {
       return hasTimedOut ? fail(with: .noReplyMemory) : retryLater()
+    }
+    if spaceWait?.isExempt == true {
+      service.admission.exemptDeletionCount += 1
+    } else if output.index > 0, spaceWait == nil {
+      service.admission.exemptDeletionCount = 0
     }
     releaseAdmission()
     client.finish(ticket, output)

@@ -12,6 +12,8 @@ struct DeletionEntry {
   let payload: Bytes
   /// The ascending positions of the omitted requests in the original entry.
   let omitted: [Int]
+  /// Whether the entry deletes keys or records, instead of only acknowledging them, for example.
+  let hasDeletion: Bool
 
   /// Returns `nil` unless `entry` contains a write that cannot add data.
   init?(_ entry: Bytes) {
@@ -21,6 +23,7 @@ struct DeletionEntry {
     transaction.requests = requests.indices.filter { !canGrow[$0] }.map { requests[$0] }
     guard transaction.requests.contains(where: \.isWrite) else { return nil }
     omitted = requests.indices.filter { canGrow[$0] }
+    hasDeletion = transaction.requests.contains(where: \.hasDeletion)
     payload = transaction.encoded
   }
 
@@ -36,12 +39,12 @@ extension ReplicatedStateMachine<KeyspaceMachine> {
   ///
   /// While stream records keep the log from being compacted, every entry permanently uses some of the
   /// space that is left for deletions. The second half of that space is therefore kept for the
-  /// entries that can end the shortage.
+  /// entries that can end the shortage, and those that are `exempt`.
   func performWithoutGrowth(
-    _ payload: Bytes, fence: Term? = nil,
+    _ payload: Bytes, fence: Term? = nil, exempt: Bool = false,
     _ reply: @escaping @Sendable (Result<KeyspaceMachine.Output, ReplicatedLogError>) -> Void
   ) {
-    guard !preparedRuntime.hasDeletionMargin else {
+    guard !exempt, !preparedRuntime.hasDeletionMargin else {
       return perform(payload: payload, fence: fence, freesSpace: true, reply)
     }
     readImmediately { [self] result in

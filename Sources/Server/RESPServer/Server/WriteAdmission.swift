@@ -34,6 +34,8 @@ final class WriteAdmission: @unchecked Sendable {
   private var reservedBytes = 0
   private var waiters: Deque<() -> Void> = []
   private var nextWarningTime = Duration.zero
+  /// The deletions that have bypassed the check for scarce disk space since a write last had space.
+  var exemptDeletionCount = 0
 
   /// The highest value of the window, which is otherwise a sixteenth of the limit. The window caps
   /// `reservedBytes`. Nodes do not see each other's writes in flight, so it bounds their overshoot.
