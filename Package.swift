@@ -101,9 +101,10 @@ let package = Package(
     module("Storage/LogIO", "LogBuffers", "CLogPOSIX", system),
     module("Storage/LogRecovery", "LogFormat", "LogIO"),
     module("Storage/LogStorage", "LogRecovery", collections("DequeModule"), logging, lifecycle),
+    module("Storage/LogArchive", "LogStorage"),
 
     module("Consensus/Raft", "LogFormat", collections("DequeModule")),
-    module("Consensus/RaftNode", "Raft", "LogStorage"),
+    module("Consensus/RaftNode", "Raft", "LogArchive"),
     module("Consensus/RaftSessions", "LogFormat", collections("HashTreeCollections")),
     module("Consensus/RaftRuntime", "RaftNode", metrics),
     module(

@@ -3,6 +3,7 @@
 // `Raft` is exported selectively, because names such as `Event`, `Message` and `Configuration`
 // would be ambiguous with those of other libraries.
 
+@_exported public import LogArchive
 @_exported public import LogStorage
 @_exported public import RaftNode
 @_exported public import RaftRuntime

@@ -33,7 +33,7 @@ package struct SnapshotFooter: Hashable, Sendable {
     offset += bytes.byteCount
   }
 
-  fileprivate var encoded: Bytes {
+  package var encoded: Bytes {
     var writer = ByteWriter(capacity: Self.bytes)
     writer.u64(Self.magic)
     writer.u32(0)

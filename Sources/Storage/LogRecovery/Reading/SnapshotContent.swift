@@ -4,11 +4,15 @@ public import LogIO
 
 /// An open snapshot file with a validated header and footer.
 public struct SnapshotContent: Sendable {
+  /// Returns bytes of the file. The result is shorter than `count` only at the end of the file.
+  package typealias Read = @Sendable (_ count: Int, _ offset: Int) throws -> Bytes
+
   /// The snapshot's header.
   public let header: SnapshotHeader
   /// The file size in bytes.
   public let fileBytes: Int
-  private let file: any StorageFile
+  package let footer: SnapshotFooter
+  package let read: Read
   private let decoder: SnapshotDecoder
 
   /// Opens a snapshot file and validates its header and footer.
@@ -20,24 +24,32 @@ public struct SnapshotContent: Sendable {
   /// - Throws: `FormatError` if the header or footer is invalid or the group ID differs, or
   ///   `StorageError` if the file cannot be read.
   public init(_ name: String, group: UID? = nil, in directory: any StorageDirectory) throws {
-    file = try directory.open(name, .read)
-    fileBytes = try file.size()
-    let prefix = try file.read(min(fileBytes, SnapshotHeader.bytesMax), at: 0)
-    header = try SnapshotHeader(decoding: prefix.span)
-    if let group, header.group != group {
+    let file = try directory.open(name, .read)
+    try self.init(fileBytes: file.size(), read: { try file.read($0, at: $1) }) { header in
+      guard let group, header.group != group else { return }
       throw FormatError(
         .foreign, "\(name) belongs to another cluster (group ID \(header.group), expected \(group))"
       )
     }
+  }
+
+  /// Opens a snapshot from any source. `validate` can reject it before the footer is read.
+  package init(
+    fileBytes: Int, read: @escaping Read, validate: (SnapshotHeader) throws -> Void = { _ in }
+  ) throws {
+    (self.fileBytes, self.read) = (fileBytes, read)
+    let prefix = try read(min(fileBytes, SnapshotHeader.bytesMax), 0)
+    header = try SnapshotHeader(decoding: prefix.span)
+    try validate(header)
     let footerOffset = max(header.bytes, fileBytes - SnapshotFooter.bytes)
-    let footerBytes = try file.read(SnapshotFooter.bytes, at: footerOffset)
-    let footer = try SnapshotFooter(decoding: footerBytes.span, at: footerOffset)
+    let footerBytes = try read(SnapshotFooter.bytes, footerOffset)
+    footer = try SnapshotFooter(decoding: footerBytes.span, at: footerOffset)
     let headerBytes = prefix[0..<header.bytes]
     decoder = SnapshotDecoder(header: headerBytes.span, footer: footer)
   }
 
   /// A new reader positioned at the start of the state machine data.
-  public var state: SnapshotStateReader { SnapshotStateReader(file, decoder) }
+  public var state: SnapshotStateReader { SnapshotStateReader(read, decoder) }
 
   /// Reads every block to verify its checksum.
   package func verify() throws {
@@ -52,14 +64,14 @@ public struct SnapshotContent: Sendable {
 public struct SnapshotStateReader: Sendable {
   private static let windowBytes = 1 << 20
 
-  private let file: any StorageFile
+  private let read: SnapshotContent.Read
   private var decoder: SnapshotDecoder
   /// The buffered file contents, starting at `windowOffset`.
   private var window = Bytes()
   private var windowOffset = 0
 
-  fileprivate init(_ file: any StorageFile, _ decoder: SnapshotDecoder) {
-    self.file = file
+  fileprivate init(_ read: @escaping SnapshotContent.Read, _ decoder: SnapshotDecoder) {
+    self.read = read
     self.decoder = decoder
   }
 
@@ -72,7 +84,7 @@ public struct SnapshotStateReader: Sendable {
   public mutating func next() throws -> Bytes? {
     if remaining > 0, windowOffset + window.count < decoder.offset + SnapshotDecoder.blockBytesMax {
       windowOffset = decoder.offset
-      window = try file.read(Self.windowBytes, at: windowOffset)
+      window = try read(Self.windowBytes, windowOffset)
     }
     // The window is never filled if the snapshot's state is empty, so clamp the offset.
     let rest = window[min(decoder.offset - windowOffset, window.count)..<window.count]

@@ -1,0 +1,83 @@
+public import LogBuffers
+import LogFormat
+import LogIO
+
+/// An `ArchiveStore` in a directory, which may be on a network file system.
+///
+/// An object is written under a temporary name, synced and then renamed. The store keeps no file
+/// open between calls, so it resumes when an unavailable file system returns.
+public struct DirectoryArchiveStore: ArchiveStore {
+  /// The suffix of files that are being written, or whose writer crashed.
+  static let partialSuffix = ".partial"
+
+  /// The path of the directory.
+  public let location: String
+
+  /// Creates a store without accessing it. The first `put` creates the directory.
+  public init(path: String) { location = path }
+
+  /// Writes, syncs and renames a file, then syncs its directory.
+  public func put(_ name: String, size: Int, chunks: () throws -> Bytes?) throws {
+    let (path, name) = split(name)
+    let directory = try POSIXDirectory(path: path, create: true)
+    let temporary = "\(name).\(Hex.string(UInt64.random(in: 0 ... .max)))\(Self.partialSuffix)"
+    let file = try directory.open(temporary, .create)
+    do {
+      var offset = 0
+      while let chunk = try chunks() {
+        try file.write(chunk, at: offset)
+        offset += chunk.count
+      }
+      try file.sync()
+      // The archive is rarely read, and must not displace the log from the page cache.
+      file.dropPageCache()
+      try directory.rename(temporary, to: name)
+    } catch {
+      try? directory.remove(temporary)
+      throw error
+    }
+    try directory.sync(nil)
+  }
+
+  /// Reads part of a file.
+  public func get(_ name: String, range: Range<Int>) throws -> Bytes? {
+    let (path, name) = split(name)
+    return try ifExists {
+      try POSIXDirectory(path: path).open(name, .read).read(range.count, at: range.lowerBound)
+    }
+  }
+
+  /// Lists the files of each history. A directory that does not exist is empty.
+  public func list() throws -> [String: Int] {
+    var sizes: [String: Int] = [:]
+    for history in try ifExists({ try POSIXDirectory(path: location).list() }) ?? []
+    where ArchiveHistory(history.name) != nil {
+      for file in try POSIXDirectory(path: "\(location)/\(history.name)").list()
+      where file.isRegular {
+        sizes["\(history.name)/\(file.name)"] = file.size
+      }
+    }
+    return sizes
+  }
+
+  /// Removes a file and syncs its directory.
+  public func delete(_ name: String) throws {
+    let (path, name) = split(name)
+    let directory = try POSIXDirectory(path: path)
+    try ifExists { try directory.remove(name) }
+    try directory.sync(nil)
+  }
+
+  private func split(_ name: String) -> (path: String, name: String) {
+    guard let slash = name.lastIndex(of: "/") else { return (location, name) }
+    return ("\(location)/\(name[..<slash])", String(name[slash...].dropFirst()))
+  }
+
+  private func ifExists<Value>(_ body: () throws -> Value) throws -> Value? {
+    do {
+      return try body()
+    } catch let error as StorageError where error.isNotFound {
+      return nil
+    }
+  }
+}
