@@ -203,27 +203,13 @@ package struct QuorumRecovery: Sendable {
     _ id: NodeID, at address: String, in target: any StorageDirectory, options: NodeOptions,
     seed: UInt64, reporter: StorageReporter, progress: (LogIndex) -> Void = { _ in }
   ) throws(LogError) -> UID {
-    var random = SplitMix64(seed: seed)
-    let incarnation = UID(using: &random)
-    let group = UID(inheritingFrom: self.group, through: last.index, by: incarnation)
-    let plan = try LogOpener.open(
-      target, options: options.engine, group: group, incarnation: incarnation, isMember: true,
-      seed: random.next(), reporter: reporter)
-    let member = Member(id: id, incarnation: incarnation, address: address)
+    var log = try NewLog(
+      in: target, after: boundary, continuing: (group, last.index, term), as: (id, address),
+      options: options.engine, seed: seed, reporter: reporter)
+    defer { log.reportWarnings(to: reporter) }
     do {
-      var writer = QuorumRecoveryWriter(
-        plan.opened, options.engine, in: target, seed: random.next())
-      defer { writer.reportWarnings(to: reporter) }
-      try writer.submit { (engine) throws(LogError) in
-        try engine.save(HardState(term: term + 1))
-      }
-      if boundary.index > 0 {
-        try writer.submit { (engine) throws(LogError) in
-          try engine.reset(after: boundary.index, term: boundary.term)
-        }
-      }
       let copied = try replay { entries in
-        try writer.append(entries)
+        try log.append(entries)
         progress(entries[entries.count - 1].index)
       }
       guard copied == last, copied.index >= snapshot.index else {
@@ -232,69 +218,17 @@ package struct QuorumRecovery: Sendable {
           "\(directory.path) was readable through index \(last.index), but the copy ended at index "
             + "\(copied.index); check the device")
       }
-      // As the only voter, the node will commit this entry and with it all earlier entries.
-      try writer.append([
-        Entry(
-          index: last.index + 1, term: term + 1, kind: .configuration,
-          payload: try Configuration([member]).encoded)
-      ])
-      try writer.submit { (engine) throws(LogError) in try engine.close() }
-      try copySnapshot(to: group, of: Configuration([member]), in: target, uid: UID(using: &random))
-      return group
+      try log.close()
+      if let source = survivor.snapshot {
+        var state = source.stateReader
+        try log.copySnapshot(source.info.name, configurationIndex: source.info.configuration.index)
+        {
+          try state.next()
+        }
+      }
+      return log.group
     } catch {
       throw LogError(wrapping: error)
     }
-  }
-
-  /// Copies the survivor's snapshot, if there is one, into `target`. The copy has the new cluster's
-  /// group ID and configuration, so that joining nodes do not try to contact the old members.
-  private func copySnapshot(
-    to group: UID, of members: Configuration, in target: any StorageDirectory, uid: UID
-  ) throws {
-    guard let source = survivor.snapshot else { return }
-    let info = source.info
-    let header = SnapshotHeader(
-      group: group, uid: uid, name: info.name, configurationIndex: info.configuration.index,
-      configuration: members.encoded, boundary: boundary)
-    var writer = SnapshotWriter()
-    var executor = DiskExecutor(directory: target)
-    try executor.run(writer.begin(header))
-    var blocks = source.stateReader
-    while let block = try blocks.next() { try executor.run(writer.add(block)) }
-    try executor.run(
-      writer.finish() + [
-        .rename(SnapshotWriter.temporaryFileName, to: info.name.description), .syncDirectory(nil),
-      ])
-  }
-}
-
-/// Writes the log of the new cluster synchronously.
-private struct QuorumRecoveryWriter: ~Copyable {
-  private var engine: LogEngine
-  private var driver: SynchronousDriver
-  private let compression: Compression
-
-  init(
-    _ opened: OpenedLog, _ options: EngineOptions, in directory: any StorageDirectory, seed: UInt64
-  ) {
-    engine = LogEngine(opened, options: options, seed: seed)
-    driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)
-    compression = options.compression
-  }
-
-  mutating func reportWarnings(to reporter: StorageReporter) {
-    for warning in engine.drainWarnings() { reporter.report(warning: warning) }
-  }
-
-  /// Appends the entries as one batch.
-  mutating func append(_ entries: [Entry]) throws {
-    let batch = try Batch(encoding: entries, group: engine.group, compression: compression)
-    try submit { (engine) throws(LogError) in try engine.append(batch, from: entries[0].index) }
-  }
-
-  /// Submits a request to the engine and blocks until it is durable.
-  mutating func submit(_ body: (inout LogEngine) throws(LogError) -> Ticket) throws {
-    let ticket = try body(&engine)
-    try driver.run(&engine, untilDurable: ticket)
   }
 }

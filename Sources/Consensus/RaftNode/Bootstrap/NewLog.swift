@@ -1,0 +1,115 @@
+import LogBuffers
+import LogFormat
+import LogIO
+import LogRecovery
+import LogStorage
+import Raft
+
+/// Writes a data directory that continues the entries of another log under a new group ID.
+///
+/// Quorum recovery and restore use it. Entries keep their indices, terms and payloads, because
+/// state machines refer to them. The caller must discard the directory if writing fails.
+struct NewLog: ~Copyable {
+  /// The number of bytes that are queued before a sync.
+  private static let pendingBytesMax = 8 << 20
+
+  private let directory: any StorageDirectory
+  private let compression: Compression
+  private let boundary: LogPosition
+  private let member: Member?
+  private let term: Term
+  private var random: SplitMix64
+  private var engine: LogEngine
+  private var driver: SynchronousDriver
+  private var pendingBytes = 0
+
+  var group: UID { engine.group }
+
+  /// Creates an empty log.
+  ///
+  /// - Parameters:
+  ///   - directory: An empty directory.
+  ///   - boundary: The entry after which the log starts.
+  ///   - ancestor: The group ID of the old log, the last entry to copy and the highest known term.
+  ///   - node: The only member of the new cluster, or `nil` for a standalone log.
+  ///   - options: The options for the new log.
+  ///   - seed: The random seed for UIDs.
+  ///   - reporter: Receives the recovery findings.
+  init(
+    in directory: any StorageDirectory, after boundary: LogPosition,
+    continuing ancestor: (group: UID, lastIndex: LogIndex, term: Term),
+    as node: (id: NodeID, address: String)?, options: EngineOptions, seed: UInt64,
+    reporter: StorageReporter
+  ) throws(LogError) {
+    var random = SplitMix64(seed: seed)
+    let incarnation = UID(using: &random)
+    let group = UID(inheritingFrom: ancestor.group, through: ancestor.lastIndex, by: incarnation)
+    let plan = try LogOpener.open(
+      directory, options: options, group: group, incarnation: incarnation, isMember: node != nil,
+      seed: random.next(), reporter: reporter)
+    var engine = LogEngine(plan.opened, options: options, seed: random.next())
+    var driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)
+    if node != nil {
+      let ticket = try engine.save(HardState(term: ancestor.term + 1))
+      try driver.run(&engine, untilDurable: ticket)
+    }
+    if boundary.index > 0 {
+      let ticket = try engine.reset(after: boundary.index, term: boundary.term)
+      try driver.run(&engine, untilDurable: ticket)
+    }
+    self.directory = directory
+    self.boundary = boundary
+    self.random = random
+    self.engine = engine
+    self.driver = driver
+    compression = options.compression
+    member = node.map { Member(id: $0.id, incarnation: incarnation, address: $0.address) }
+    term = ancestor.term + 1
+  }
+
+  mutating func reportWarnings(to reporter: StorageReporter) {
+    for warning in engine.drainWarnings() { reporter.report(warning: warning) }
+  }
+
+  /// Appends the entries as one batch.
+  mutating func append(_ entries: [Entry]) throws {
+    let batch = try Batch(encoding: entries, group: group, compression: compression)
+    let ticket = try engine.append(batch, from: entries[0].index)
+    pendingBytes += batch.bytes.count + Layout.page
+    guard pendingBytes >= Self.pendingBytesMax else { return }
+    pendingBytes = 0
+    try driver.run(&engine, untilDurable: ticket)
+  }
+
+  /// Syncs and closes the log. For a cluster, it first appends the new configuration and
+  /// `command`. As the only voter, the node will commit them and with them all earlier entries.
+  mutating func close(appending command: Bytes? = nil) throws {
+    if let member {
+      let index = engine.lastIndex + 1
+      let members = try Configuration([member]).encoded
+      try append([Entry(index: index, term: term, kind: .configuration, payload: members)])
+      if let command { try append([Entry(index: index + 1, term: term, payload: command)]) }
+    }
+    let ticket = try engine.close()
+    try driver.run(&engine, untilDurable: ticket)
+  }
+
+  /// Copies a snapshot with the new group ID and configuration, so that joining nodes do not try to
+  /// contact the old members. `nextBlock` returns its state.
+  mutating func copySnapshot(
+    _ name: SnapshotName, configurationIndex: LogIndex, nextBlock: () throws -> Bytes?
+  ) throws {
+    let header = SnapshotHeader(
+      group: group, uid: UID(using: &random), name: name, configurationIndex: configurationIndex,
+      configuration: try member.map { try Configuration([$0]).encoded } ?? Bytes(),
+      boundary: member == nil ? nil : boundary)
+    var writer = SnapshotWriter()
+    var executor = DiskExecutor(directory: directory)
+    try executor.run(writer.begin(header))
+    while let block = try nextBlock() { try executor.run(writer.add(block)) }
+    try executor.run(
+      writer.finish() + [
+        .rename(SnapshotWriter.temporaryFileName, to: name.description), .syncDirectory(nil),
+      ])
+  }
+}
