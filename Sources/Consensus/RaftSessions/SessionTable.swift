@@ -73,6 +73,12 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
     return lastSessionID
   }
 
+  /// Ends all sessions. Later sessions have IDs above `id` and above all earlier IDs.
+  package mutating func removeAll(skippingIDsThrough id: UInt64) {
+    (sessions, largeReplies, largeReplyBytes) = ([:], [], 0)
+    lastSessionID = max(lastSessionID, id)
+  }
+
   /// Evicts the `count` least recently used sessions. Evicting in bulk amortizes the cost of
   /// sorting.
   private mutating func evict(_ count: Int) {

@@ -33,7 +33,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
   package var firstRetainedIndex: LogIndex? { keyspace.logUsage.firstIndex }
   package var snapshotBytesEstimate: Int { keyspace.snapshotBytesEstimate }
 
-  /// Applies the transaction or relocation in `payload`. Any other payload has no effect.
+  /// Applies a transaction, a relocation or a session reset. Any other payload has no effect.
   ///
   /// - Throws: `FormatError` if the entry is malformed or needs a newer raftlog version. Skipping
   ///   the entry would make this node diverge from the others.
@@ -47,6 +47,8 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
         consume transaction, at: context.index, isAwaited: context.needsOutput)
     } else if let relocation = try CommittedRelocation(decoding: payload.span) {
       keyspace.apply(relocation, at: context.index)
+    } else if let reset = try SessionReset(decoding: payload) {
+      keyspace.apply(reset)
     }
     usage.publish(keyspace)
     // Wake readers now, because the next transaction may trim the new records.
