@@ -67,6 +67,22 @@ public struct ArchiveCatalog: Sendable {
     Array(RangeSet(range).subtracting(entries).ranges)
   }
 
+  /// Returns the ranges of archived entries at or after `index`, in ascending order.
+  public func archivedEntries(from index: LogIndex) -> [ClosedRange<LogIndex>] {
+    entries.subtracting(RangeSet(0..<index)).ranges.map { ClosedRange($0) }
+  }
+
+  /// Returns an error that names the restore point nearest to `index`.
+  package func failure(_ code: ArchiveError.Code, _ message: String, near index: LogIndex)
+    -> ArchiveError
+  {
+    let nearest = nearestPoint(to: index)
+    let remedy =
+      nearest.map { "the nearest restore point is index \($0)" }
+      ?? "history \(history) has no restore point"
+    return ArchiveError(code, "\(message); \(remedy)", nearestIndex: nearest)
+  }
+
   /// Returns the objects that no restore point at or after `time` needs, in the order in which they
   /// must be deleted. Duplicates are kept, because two pruners could each delete the other's copy.
   package func prunable(before time: UInt64) -> [ArchiveObject] {

@@ -149,6 +149,10 @@ package struct BatchRow: Hashable, Sendable {
   package var length: Int
   /// The CRC32C of the uncompressed payload.
   package var checksum: UInt32
+
+  package init(term: Term, kind: EntryKind, length: Int, checksum: UInt32) {
+    (self.term, self.kind, self.length, self.checksum) = (term, kind, length, checksum)
+  }
 }
 
 /// The entry table of a batch. Rows are decoded on access.

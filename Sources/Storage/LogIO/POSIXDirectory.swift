@@ -110,6 +110,11 @@ public final class POSIXDirectory: StorageDirectory {
     _ = try retrying(.remove, "\(path)/\(name)") { unsafe unlinkat(descriptor, name, 0) }
   }
 
+  /// Deletes an empty subdirectory.
+  package func removeDirectory(_ name: String) throws(StorageError) {
+    _ = try retrying(.remove, "\(path)/\(name)") { unsafe unlinkat(descriptor, name, AT_REMOVEDIR) }
+  }
+
   /// Creates a subdirectory unless the name already exists.
   public func makeDirectory(_ name: String) throws(StorageError) {
     do {

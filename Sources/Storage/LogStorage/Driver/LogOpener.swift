@@ -5,6 +5,9 @@ package import LogRecovery
 
 /// Locks a log directory and runs recovery on it.
 package enum LogOpener {
+  /// The subdirectory that exists until a restore into a data directory is complete.
+  package static let restoreDirectoryName = "restore.unfinished"
+
   /// Acquires the directory lock. Call `open` with the same arguments afterward.
   ///
   /// Locking creates the `LOCK` file. If that file does not exist yet, this method first checks
@@ -35,13 +38,22 @@ package enum LogOpener {
     }
   }
 
+  /// Returns whether the `LOCK` file exists, or throws if a restore was interrupted.
   private static func hasLockFile(_ directory: any StorageDirectory) throws(LogError) -> Bool {
+    let names: [String]
     do {
       if try directory.isLocked() { return true }
-      return try directory.list().contains { $0.name == DirectoryEvidence.FileNames.lock }
+      names = try directory.list().map(\.name)
     } catch {
       throw LogError(error)
     }
+    guard !names.contains(restoreDirectoryName) else {
+      throw LogError(
+        .notALogDirectory,
+        "a restore into \(directory.path) did not finish; run the restore again, or empty the "
+          + "directory")
+    }
+    return names.contains(DirectoryEvidence.FileNames.lock)
   }
 
   /// Recovers the log in `directory`, or creates a new log. The caller must hold the directory

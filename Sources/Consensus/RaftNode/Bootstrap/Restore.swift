@@ -1,0 +1,180 @@
+public import LogArchive
+package import LogBuffers
+public import LogFormat
+package import LogIO
+import LogRecovery
+import LogStorage
+import Raft
+
+/// Creates a single-node cluster or a standalone log from an archive.
+///
+/// The new log has a new group ID, and its entries have their original indices. Start a restored
+/// node with its own ID and address as the only peer, and with an empty database if it has a
+/// `PersistentStateMachine`.
+public struct Restore: Sendable {
+  /// The last entry to restore. Defaults to the last archived entry.
+  public var index: LogIndex
+  /// The ID of the new cluster's only node. A standalone log ignores it.
+  public var id: NodeID = 1
+  /// The address, as `host:port`, at which future peers can reach that node.
+  public var address = "127.0.0.1:7001"
+  /// A command for the state machine to apply after the restored entries.
+  package var finalCommand: Bytes?
+
+  private let archive: Archive
+  private let catalog: ArchiveCatalog
+
+  /// Prepares to restore the history that `catalog` describes.
+  public init(from archive: Archive, catalog: ArchiveCatalog) {
+    (self.archive, self.catalog, index) = (archive, catalog, catalog.lastIndex)
+  }
+
+  /// Writes the data directory, blocking the calling thread.
+  ///
+  /// All data is verified. If an object is damaged, the restore uses other objects that lead to the
+  /// same index, if there are any. After a failure or a crash, the directory cannot be opened as a
+  /// log, and a restore into it can be repeated.
+  ///
+  /// - Parameters:
+  ///   - path: A directory that is empty or does not exist.
+  ///   - progress: Called with the completed fraction, from 0 through 1.
+  /// - Returns: The new group ID.
+  /// - Throws: `ArchiveError`, with `nearestIndex` if `index` cannot be restored. `LogError` or
+  ///   `StorageError` if the directory cannot be written.
+  @discardableResult
+  public func run(dataDirectory path: String, progress: (Double) -> Void = { _ in }) throws -> UID {
+    var catalog = catalog
+    var base = try findBase(in: catalog)
+    let target = try RestoreTarget(path: path)
+    while true {
+      do {
+        let group = try write(
+          from: base, catalog, in: target.staging, seed: .random(in: 0 ... .max), progress: progress
+        )
+        try target.publish()
+        return group
+      } catch {
+        try? target.clear()
+        guard let error = error as? ArchiveError, let object = error.object else { throw error }
+        catalog.remove([object])
+        base = try findBase(in: catalog, after: error)
+      }
+    }
+  }
+
+  /// Writes the log into an empty directory, without staging or a second attempt.
+  package func write(in directory: any StorageDirectory, seed: UInt64) throws -> UID {
+    try write(from: findBase(in: catalog), catalog, in: directory, seed: seed) { _ in }
+  }
+
+  private func findBase(in catalog: ArchiveCatalog, after cause: ArchiveError? = nil)
+    throws(ArchiveError) -> ArchiveObject
+  {
+    if let base = catalog.base(for: index) { return base }
+    let prefix = "cannot restore to index \(index)"
+    if let cause { throw catalog.failure(cause.code, "\(prefix): \(cause)", near: index) }
+    guard index <= catalog.lastIndex else {
+      throw catalog.failure(
+        .notRestorable, "\(prefix): the archive ends at index \(catalog.lastIndex)", near: index)
+    }
+    let bases = catalog.objects.filter { $0.kind != .entries }
+    guard let base = bases.last(where: { $0.last.index <= index }) else {
+      throw catalog.failure(
+        bases.isEmpty ? .missing : .notRestorable,
+        "\(prefix): the archive has no snapshot at or before it", near: index)
+    }
+    let gap = catalog.missingEntries(in: base.indices.lowerBound..<index + 1)[0]
+    throw catalog.failure(
+      .missing, "\(prefix): the archive is missing \(RangeFormat.entries(ClosedRange(gap)))",
+      near: index)
+  }
+
+  private func write(
+    from base: ArchiveObject, _ catalog: ArchiveCatalog, in directory: any StorageDirectory,
+    seed: UInt64, progress: (Double) -> Void
+  ) throws -> UID {
+    let snapshot = base.kind == .snapshot ? try archive.snapshot(base) : nil
+    var options = EngineOptions()
+    options.entryBytesMax = Layout.entryBytesMax
+    let term = self.catalog.objects.map(\.last.term).max() ?? 0
+    var log = try NewLog(
+      in: directory, after: base.previous, continuing: (catalog.history.group, index, term),
+      as: catalog.history.isCluster ? (id: id, address: address) : nil, options: options,
+      seed: seed,
+      reporter: StorageReporter(nil))
+
+    let range = base.indices.lowerBound..<index + 1
+    let entryBytes = catalog.objects.filter { $0.kind == .entries && $0.indices.overlaps(range) }
+      .reduce(0) { $0 + Double($1.size) }
+    let logShare = entryBytes / max(entryBytes + Double(base.size), 1)
+    if !range.isEmpty {
+      try archive.read(ClosedRange(range), in: catalog) { entries in
+        try log.append(entries)
+        progress(logShare * Double(entries[0].index - range.lowerBound) / Double(range.count))
+        return true
+      }
+    }
+    try log.close(appending: finalCommand)
+
+    if let snapshot {
+      var state = snapshot.state
+      let (header, total) = (snapshot.header, Double(max(state.remaining, 1)))
+      try log.copySnapshot(header.name, configurationIndex: header.configurationIndex) {
+        progress(1 - (1 - logShare) * Double(state.remaining) / total)
+        return try archive.decoding(base) { try state.next() }
+      }
+    }
+    return log.group
+  }
+}
+
+/// The locked data directory of a restore.
+///
+/// The log is written in a subdirectory, because the data directory may be a mount point that
+/// cannot be renamed. No log opens while that subdirectory exists.
+private final class RestoreTarget {
+  private static let stagingName = LogOpener.restoreDirectoryName
+
+  let staging: POSIXDirectory
+  private let directory: POSIXDirectory
+  private let lock: any DirectoryLock
+
+  init(path: String) throws {
+    let directory = try POSIXDirectory(path: path, create: true)
+    func requireEmpty() throws {
+      let allowed = [Self.stagingName, DirectoryEvidence.FileNames.lock, "lost+found"]
+      guard let file = try directory.list().first(where: { !allowed.contains($0.name) }) else {
+        return
+      }
+      throw ArchiveError(
+        .invalidTarget,
+        "\(path) is not empty (found \(file.name)); restore into an empty or new directory")
+    }
+    // Check before locking too, because locking creates a file.
+    try requireEmpty()
+    let lock = try directory.lock()
+    try requireEmpty()
+    try directory.makeDirectory(Self.stagingName)
+    staging = try POSIXDirectory(path: "\(path)/\(Self.stagingName)", create: true)
+    self.directory = directory
+    self.lock = lock
+    try clear()
+  }
+
+  deinit { lock.release() }
+
+  /// Deletes the files of an earlier attempt.
+  func clear() throws {
+    for file in try staging.list() { try staging.remove(file.name) }
+  }
+
+  /// Moves the complete log into the data directory.
+  func publish() throws {
+    for file in try staging.list() {
+      try directory.rename("\(Self.stagingName)/\(file.name)", to: file.name)
+    }
+    try directory.sync(nil)
+    try directory.removeDirectory(Self.stagingName)
+    try directory.sync(nil)
+  }
+}
