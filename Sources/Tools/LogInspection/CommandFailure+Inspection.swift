@@ -1,3 +1,4 @@
+import LogArchive
 import LogIO
 import LogRecovery
 import LogStorage
@@ -60,6 +61,7 @@ extension CommandFailure {
   init(_ error: any Error) {
     switch error {
     case let failure as CommandFailure: self = failure
+    case let error as ArchiveError: self.init(ExitStatus(error.code), error.message)
     case let error as StorageError: self.init(error)
     case let error as RecoveryError:
       // If the error has findings, report its own message, which is more informative than the

@@ -69,8 +69,9 @@ struct Walinspect: ParsableCommand {
     commandName: "walinspect",
     abstract: "Inspects, verifies and repairs a write-ahead log.",
     discussion: """
-      PATH is a log directory or a single segment file. Only `repair --apply` modifies the log or \
-      takes its lock; all other commands are safe to run while the log is being written. With \
+      PATH is a log directory or a single segment file. `ls`, `verify` and `dump` also accept an \
+      archive. Only `repair --apply` modifies the log or takes its lock; all other commands are \
+      safe to run while the log is being written. With \
       --json, each output line is one JSON object with a `format` field.
 
       Exit status of `verify`: 0 clean; 1 recoverable; 2 corrupt; 3 a segment or the manifest is \

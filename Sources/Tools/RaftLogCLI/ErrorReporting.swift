@@ -1,5 +1,7 @@
 import ArgumentParser
+import LogArchive
 import LogIO
+import LogInspection
 import LogRecovery
 import LogStorage
 import RaftLog
@@ -36,6 +38,10 @@ private func report(_ error: any Error, _ lines: inout [String]) -> ExitStatus {
   case let error as LogError: return report(error, &lines)
   case let error as RecoveryError: return report(LogError(error), &lines)
   case let error as StorageError: return report(LogError(error), &lines)
+  case let error as ArchiveError:
+    lines.append("raftlog: \(error)")
+    if let index = error.nearestIndex { lines.append("  to restore it, use --to-index \(index)") }
+    return ExitStatus(error.code)
   case let error as NodeError:
     lines.append("raftlog: \(error)")
     return exitStatus(for: error.code)

@@ -15,7 +15,7 @@ struct Raftlog: ParsableCommand {
       Exit status:
          0  success
          2  corrupt data
-         3  a segment or the manifest is lost
+         3  a segment, the manifest or an archived object is lost
          4  unsupported format, or the directory belongs to another cluster
          5  I/O error, no leader, or a required node is unreachable
          6  the log is locked by another process
@@ -28,7 +28,7 @@ struct Raftlog: ParsableCommand {
     subcommands: [
       Append.self, Read.self, Compact.self, Truncate.self, Serve.self, StatusCommand.self,
       Members.self,
-      RecoverQuorum.self, Scrub.self,
+      BackupCommand.self, RestoreCommand.self, RecoverQuorum.self, Scrub.self,
       Demo.self,
     ])
 

@@ -1,4 +1,5 @@
 import ArgumentParser
+import LogArchive
 import LogBuffers
 import LogFormat
 import LogIO
@@ -21,7 +22,15 @@ struct Dump: InspectCommand {
   @Flag(help: "Print entire payloads, as decoded or escaped text, or as base64 with --json.")
   var payload = false
 
+  @OptionGroup var history: HistoryOption
+
   func inspect(_ output: inout Output) throws -> ExitStatus {
+    if let archive = try ArchiveInspection(options)?.archive {
+      return try dump(archive, to: &output)
+    }
+    guard history.value == nil else {
+      throw CommandFailure(.usage, "--history needs an archive, and \(options.path) is not one")
+    }
     let inspection = try Inspection(options.path).requireReadable()
     let progress = ProgressLine("dumping")
     var done = 0
@@ -37,6 +46,41 @@ struct Dump: InspectCommand {
       done += segment.fileBytes ?? 0
     }
     return .clean
+  }
+
+  /// Prints the archived entries. Reports damaged objects and gaps, and continues after them.
+  private func dump(_ archive: Archive, to output: inout Output) throws -> ExitStatus {
+    let catalog = try archive.catalog(history.value)
+    let printer = EntryPrinter(keys: keys, withPayload: payload, asJSON: options.json)
+    let progress = ProgressLine("dumping")
+    var status = ExitStatus.clean
+    var end: LogIndex?
+    for archived in catalog.archivedEntries(from: range.indices.lowerBound) {
+      if let end, end < range.indices.upperBound {
+        try output.flush()
+        Output.printDiagnostic(
+          "the archive is missing \(RangeFormat.entries(end + 1, archived.lowerBound - 1))")
+      }
+      end = archived.upperBound
+      var next = archived.lowerBound
+      let last = min(archived.upperBound, range.indices.upperBound)
+      while next <= last {
+        do {
+          try archive.read(next...last, in: catalog) { entries in
+            for entry in entries { try printer.print(entry, to: &output) }
+            if !Terminal.output.isTerminal { progress.show("entry \(entries[0].index)") }
+            return true
+          }
+          break
+        } catch let error as ArchiveError {
+          guard let object = error.object else { throw error }
+          try output.flush()
+          Output.printDiagnostic(error.message)
+          (status, next) = (max(status, ExitStatus(error.code)), object.last.index + 1)
+        }
+      }
+    }
+    return status
   }
 
   /// Returns whether the segment may contain entries in the requested range.
@@ -66,10 +110,6 @@ private struct SegmentPrinter {
   /// The checksum of the previous frame, or of the segment header before the first frame is read.
   /// The next frame should store this value in its `previousChecksum` field.
   private var previousChecksum: UInt32
-
-  private static let format = "walinspect.dump/1"
-  /// Without `--payload`, text output truncates each argument to this many bytes.
-  private static let argumentBytesMax = 64
 
   init(
     _ segment: SegmentEvidence, in inspection: Inspection, range: RangeOptions, keys: KeyFilter,
@@ -114,7 +154,7 @@ private struct SegmentPrinter {
   // MARK: Regions
 
   private func makeRecord(_ type: String, _ offset: Int) -> JSONWriter {
-    var json = JSONWriter(format: Self.format)
+    var json = JSONWriter(format: EntryPrinter.format)
     json.field("type", type)
     json.field("file", name)
     json.field("offset", offset)
@@ -268,26 +308,57 @@ private struct SegmentPrinter {
       guard range.indices.contains(index) else { continue }
       var status = entryStatus(of: index, location)
       if case .corrupt = body, location == nil || status == .live { status = .corrupt }
-      let payload = payloads[index]
-      let contents = payload.map { DecodedPayload($0, kind: row.kind) } ?? .undecodable
-      guard let decoded = keys.apply(to: contents) else { continue }
-      if asJSON {
-        var json = JSONWriter(format: Self.format)
-        json.field("type", "entry")
-        json.field("index", index)
-        json.field("term", row.term)
-        json.field("kind", row.kind.description)
-        json.field("length", row.length)
-        json.checksum("crc", row.checksum)
-        json.field("status", status.rawValue)
-        decoded.write(to: &json)
-        if withPayload {
-          if let payload { json.base64("payload", payload) } else { json.nullPayload() }
-        }
-        try output.line(json)
-      } else {
-        try output.line(text(row, index, status, payload, decoded))
+      try EntryPrinter(keys: keys, withPayload: withPayload, asJSON: asJSON)
+        .print(row, index, status, payloads[index], to: &output)
+    }
+  }
+
+  private func entryStatus(of index: LogIndex, _ location: BatchLocation?) -> EntryStatus {
+    guard let location, index >= location.firstIndex, index <= location.lastIndex,
+      index <= segment.record.end?.index ?? .max
+    else { return .dropped }
+    return index < inspection.manifest?.firstIndex ?? 1 ? .compacted : .live
+  }
+}
+
+/// Prints entries with their decoded contents.
+private struct EntryPrinter {
+  static let format = "walinspect.dump/1"
+  /// Without `--payload`, text output truncates each argument to this many bytes.
+  private static let argumentBytesMax = 64
+
+  let keys: KeyFilter
+  let withPayload: Bool
+  let asJSON: Bool
+
+  func print(_ entry: Entry, to output: inout Output) throws {
+    let row = BatchRow(
+      term: entry.term, kind: entry.kind, length: entry.payload.count, checksum: entry.checksum)
+    try print(row, entry.index, .live, entry.payload, to: &output)
+  }
+
+  func print(
+    _ row: BatchRow, _ index: LogIndex, _ status: EntryStatus, _ payload: Bytes?,
+    to output: inout Output
+  ) throws {
+    let contents = payload.map { DecodedPayload($0, kind: row.kind) } ?? .undecodable
+    guard let decoded = keys.apply(to: contents) else { return }
+    if asJSON {
+      var json = JSONWriter(format: Self.format)
+      json.field("type", "entry")
+      json.field("index", index)
+      json.field("term", row.term)
+      json.field("kind", row.kind.description)
+      json.field("length", row.length)
+      json.checksum("crc", row.checksum)
+      json.field("status", status.rawValue)
+      decoded.write(to: &json)
+      if withPayload {
+        if let payload { json.base64("payload", payload) } else { json.nullPayload() }
       }
+      try output.line(json)
+    } else {
+      try output.line(text(row, index, status, payload, decoded))
     }
   }
 
@@ -308,26 +379,19 @@ private struct SegmentPrinter {
     }
     return line
   }
+}
 
-  /// Whether a stored entry is still part of the log.
-  private enum EntryStatus: String {
-    case live, compacted, dropped, corrupt
+/// Whether a stored entry is still part of the log.
+private enum EntryStatus: String {
+  case live, compacted, dropped, corrupt
 
-    var label: String {
-      switch self {
-      case .live: "in the log"
-      case .compacted: "compacted"
-      case .dropped: "not in the log"
-      case .corrupt: "corrupt"
-      }
+  var label: String {
+    switch self {
+    case .live: "in the log"
+    case .compacted: "compacted"
+    case .dropped: "not in the log"
+    case .corrupt: "corrupt"
     }
-  }
-
-  private func entryStatus(of index: LogIndex, _ location: BatchLocation?) -> EntryStatus {
-    guard let location, index >= location.firstIndex, index <= location.lastIndex,
-      index <= segment.record.end?.index ?? .max
-    else { return .dropped }
-    return index < inspection.manifest?.firstIndex ?? 1 ? .compacted : .live
   }
 }
 

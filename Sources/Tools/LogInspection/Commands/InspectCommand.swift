@@ -3,7 +3,9 @@ import RaftLogToolSupport
 
 /// The arguments shared by all commands that operate on one log.
 struct CommonOptions: ParsableArguments {
-  @Argument(help: "A log directory or a single segment file.")
+  @Argument(
+    help:
+      "A log directory or a single segment file. `ls`, `verify` and `dump` also accept an archive.")
   var path: String
 
   @Flag(help: "Print one JSON object per line, each with a `format` field.")

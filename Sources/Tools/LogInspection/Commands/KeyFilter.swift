@@ -23,7 +23,7 @@ struct KeyFilter: ParsableArguments {
       let matching = requests.filter { globs.contains(where: $0.matches) }
       return matching.isEmpty ? nil : .requests(matching, timeMilliseconds: time)
     case .undecodable: return payload
-    case .configuration, .relocation, .opaque: return nil
+    case .configuration, .relocation, .sessionReset, .opaque: return nil
     }
   }
 }

@@ -24,6 +24,10 @@ struct List: InspectCommand {
   var deep = false
 
   func inspect(_ output: inout Output) throws -> ExitStatus {
+    if let archive = try ArchiveInspection(options) {
+      try archive.list(format: Self.format, to: &output)
+      return .clean
+    }
     let inspection = try Inspection(options.path, depth: deep ? .full : .batchIndexes)
     let segments = try inspection.effective.summaries()
     let files = try inspection.auxiliaryFiles()

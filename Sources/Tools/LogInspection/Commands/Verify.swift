@@ -22,6 +22,11 @@ struct Verify: InspectCommand {
   func inspect(_ output: inout Output) throws -> ExitStatus {
     let assessment: Assessment
     do {
+      if let archive = try ArchiveInspection(options) {
+        let (status, findings) = try archive.verify(format: Self.format, to: &output)
+        try printVerdict(status, isLive: false, findings: findings, to: &output)
+        return status
+      }
       assessment = try Assessment(options.path, depth: .full, label: "verifying")
     } catch {
       let failure = CommandFailure(error)

@@ -10,6 +10,8 @@ enum DecodedPayload {
   case requests([DecodedRequest], timeMilliseconds: UInt64)
   /// Stream records that the log cleaner has copied.
   case relocation(CommittedRelocation)
+  /// The end of all client sessions after a restore.
+  case sessionReset
   case configuration(Configuration)
   /// A payload in a format that `walinspect` does not know, such as application data.
   case opaque
@@ -27,6 +29,8 @@ enum DecodedPayload {
         self = .requests(requests, timeMilliseconds: transaction.time)
       } else if kind == .data, let relocation = try CommittedRelocation(decoding: payload.span) {
         self = .relocation(relocation)
+      } else if kind == .data, try SessionReset(decoding: payload) != nil {
+        self = .sessionReset
       } else {
         self = .opaque
       }
@@ -51,6 +55,7 @@ enum DecodedPayload {
             + "\(TextFormat.argument(key, bytesMax: argumentBytesMax)), "
             + "\(moves[0].id) to \(moves[moves.count - 1].id)"
         })
+    case .sessionReset: return indented(["ends all client sessions after a restore"])
     case .configuration(let configuration): return indented(configuration.lines)
     case .opaque, .undecodable: return nil
     }
@@ -66,6 +71,7 @@ enum DecodedPayload {
         json.field("key", TextFormat.escaped(stream.key))
         json.strings("ids", stream.moves.map(\.id.description))
       }
+    case .sessionReset: json.field("endsSessions", true)
     case .configuration(let configuration): configuration.write(to: &json)
     case .opaque, .undecodable: break
     }

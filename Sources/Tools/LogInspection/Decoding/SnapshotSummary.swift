@@ -31,7 +31,7 @@ struct SnapshotSummary {
 
   /// Decodes the records of a state machine in memory. A snapshot does not name its state machine,
   /// so the state counts as a keyspace if every record decodes.
-  private static func keyspace(in content: SnapshotContent) throws -> KeyspaceSummary? {
+  static func keyspace(in content: SnapshotContent) throws -> KeyspaceSummary? {
     do {
       let (reader, isLegacy) = try ReplicaKind.inMemory.open(content.state)
       var state = reader

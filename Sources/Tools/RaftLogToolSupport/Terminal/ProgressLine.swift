@@ -24,6 +24,9 @@ package final class ProgressLine {
     StandardError.progress(Self.renderBar(label, done: done, of: total, on: terminal))
   }
 
+  /// Shows a progress bar for a fraction from 0 through 1.
+  package func show(fraction: Double) { show(Int(fraction * 1000), of: 1000) }
+
   /// Shows a message, for work without a known total.
   package func show(_ text: @autoclosure () -> String) {
     guard isDue() else { return }

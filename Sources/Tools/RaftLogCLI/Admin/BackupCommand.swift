@@ -1,0 +1,64 @@
+import ArgumentParser
+import LogArchive
+import LogInspection
+import LogRecovery
+import RaftLogToolSupport
+
+/// The `raftlog backup` command.
+struct BackupCommand: ParsableCommand {
+  static let configuration = CommandConfiguration(
+    commandName: "backup",
+    abstract: "Copies a cluster node's or a standalone log's data to an archive.",
+    discussion: """
+      Run this command on the host of any member. The node or log may be running, and is not \
+      modified. The backup has the newest snapshot and the committed entries. Repeat the command \
+      with the same archive to add only the new data. See also `raftlog restore`.
+      """)
+
+  @OptionGroup var data: DataOptions
+
+  @Option(help: .init("The archive: a directory or a file:/// URL.", valueName: "url"))
+  var to: String
+
+  @Option(
+    help: .init(
+      """
+      After the backup, delete the data that is needed only for restore points older than this, \
+      such as 7d. (default: keep everything)
+      """, valueName: "duration"))
+  var retention: String?
+
+  func validate() throws {
+    if let retention, TimeSpan(retention) == nil {
+      throw ValidationError("--retention must be a positive integer followed by ms, s, m, h or d.")
+    }
+  }
+
+  func run() throws {
+    try runCommand {
+      let archive = try Archive(url: to)
+      let progress = ProgressLine("backing up")
+      let backup = try archive.backUp(dataDirectory: data.path, progress: progress.show(fraction:))
+      progress.clear()
+      var catalog = backup.catalog
+      var output = Output.standard
+      if let ended = backup.endedHistory {
+        try output.line(
+          "Started a new timeline, because the log does not provably continue history \(ended).")
+      }
+      try output.line(
+        "Backed up \(catalog.history.label) through index \(backup.lastIndex): "
+          + "added \(backup.added.summary).")
+      try output.flush()
+      if let age = retention.flatMap(TimeSpan.init)?.duration {
+        let now = Archive.now
+        try archive.prune(&catalog, before: now - min(now, UInt64(age / .milliseconds(1))))
+        let pruned = Set(backup.catalog.objects).subtracting(catalog.objects)
+        try output.line("Pruned \(pruned.summary).")
+      }
+      for line in catalog.summary { try output.line(line) }
+      try output.flush()
+      return .clean
+    }
+  }
+}

@@ -1,0 +1,112 @@
+import ArgumentParser
+import LogArchive
+import LogInspection
+import RESPKeyspace
+import RaftLog
+import RaftLogToolSupport
+
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
+/// The `raftlog restore` command.
+struct RestoreCommand: ParsableCommand {
+  static let configuration = CommandConfiguration(
+    commandName: "restore",
+    abstract: "Creates a new single-node cluster or a standalone log from an archive.",
+    discussion: """
+      The data directory must be empty or must not exist. By default, the command restores \
+      everything in the archive. `walinspect ls ARCHIVE` lists the restore points, and \
+      `walinspect dump ARCHIVE` shows the index and time of each command.
+
+      Restore ONE node, start it, and add empty nodes to it. The new cluster has a new identity, \
+      so it needs a new archive, and the old nodes cannot join it. Stop them first, so that \
+      clients cannot write to both clusters.
+      """)
+
+  @Option(help: .init("The archive: a directory or a file:/// URL.", valueName: "url"))
+  var from: String
+
+  @OptionGroup var data: DataOptions
+
+  @Option(help: .init("The last entry to restore.", valueName: "index"))
+  var toIndex: LogIndex?
+
+  @Option(
+    help: .init(
+      "Restore the entries written at or before this time, such as 2026-03-01T14:30:00Z.",
+      valueName: "time"))
+  var toTime: String?
+
+  @OptionGroup var history: HistoryOption
+
+  @Option(help: "The node's ID in the new cluster.")
+  var id: NodeID = 1
+
+  @Option(help: .init("The node's peer address in the new cluster.", valueName: "host:port"))
+  var address = "127.0.0.1:7001"
+
+  /// The value of `--to-time` in milliseconds since the Unix epoch, if it is valid.
+  private var time: UInt64? {
+    guard let toTime,
+      let date = try? Date.ISO8601FormatStyle(includingFractionalSeconds: toTime.contains("."))
+        .parse(toTime)
+    else { return nil }
+    return UInt64(exactly: (date.timeIntervalSince1970 * 1000).rounded())
+  }
+
+  func validate() throws {
+    if toIndex != nil, toTime != nil {
+      throw ValidationError("Specify either --to-index or --to-time.")
+    }
+    if toTime != nil, time == nil {
+      throw ValidationError(
+        "--to-time must be an RFC 3339 time with a zone, such as 2026-03-01T14:30:00Z or "
+          + "2026-03-01T15:30:00.250+01:00.")
+    }
+    if id == 0 { throw ValidationError("--id must be at least 1.") }
+    if PeerAddress.hostAndPort(address) == nil {
+      throw ValidationError("--address must be HOST:PORT, such as 10.0.0.2:7001.")
+    }
+  }
+
+  func run() throws {
+    try runCommand {
+      let archive = try Archive(url: from)
+      let catalog = try archive.catalog(history.value)
+      let isServer = try archive.holdsKeyspace(catalog)
+      var restore = Restore(from: archive, catalog: catalog)
+      (restore.id, restore.address) = (id, address)
+      if isServer { restore.finalCommand = SessionReset(time: Archive.now).encoded }
+      if let toIndex { restore.index = toIndex }
+      if let time {
+        let timestamp = { (entry: Entry) in
+          entry.kind == .data ? Transaction.time(of: entry.payload) : nil
+        }
+        restore.index = try archive.index(
+          at: time, in: catalog, timestamp: isServer ? timestamp : nil)
+      }
+      let progress = ProgressLine("restoring")
+      let group = try restore.run(dataDirectory: data.path, progress: progress.show(fraction:))
+      progress.clear()
+      var output = Output.standard
+      try output.line(
+        "Restored \(catalog.history.label) through index \(restore.index) into \(data.path).")
+      if catalog.history.isCluster {
+        try output.line(
+          """
+          The new cluster is \(group).
+          Start its node with this command, or your application with the same ID and peer:
+            raftlog serve --id \(id) --data \(data.path) --peers \(id)=\(address) --client HOST:PORT
+          Replace HOST:PORT with the node's client address.
+          Start further nodes with empty directories and --join \(address),
+          then add them with `raftlog members add`.
+          """)
+      }
+      try output.flush()
+      return .clean
+    }
+  }
+}

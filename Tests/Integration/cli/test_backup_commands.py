@@ -1,0 +1,121 @@
+"""Backups of standalone logs, and the errors of `raftlog backup` and `raftlog restore`."""
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from harness.log import Log
+from harness.process import Exit, raftlog, walinspect
+
+LINES = [f"line {n}" for n in range(1, 10)]
+
+
+def backup(log, *arguments, to="archive", **options):
+    return raftlog("backup", "--data", log, "--to", to, *arguments, **options)
+
+
+def restore(*arguments, source="archive", data="restored", **options):
+    return raftlog("restore", "--from", source, "--data", data, *arguments, **options)
+
+
+def entry_objects():
+    return sorted(Path("archive").glob("*/entries-*"))
+
+
+@pytest.fixture
+def source():
+    """A log with `LINES`, which three backups have archived in objects of three entries."""
+    log = Log("source")
+    for start in 0, 3, 6:
+        log.append(LINES[start : start + 3])
+        backup(log)
+    return log
+
+
+def test_backups_are_incremental_and_any_index_can_be_restored(source):
+    before = source.fingerprint()
+    assert "added 0 objects" in backup(source, to=f"file://{Path('archive').absolute()}").stdout
+    assert source.fingerprint() == before and len(entry_objects()) == 3
+    restore("--to-index", 5)
+    Log("restored").verify()
+    assert Log("restored").read().stdout == source.read("--to", 5).stdout
+    dumped = walinspect("dump", "--json", "--from", 3, "--to", 4, "archive").records
+    assert [record["index"] for record in dumped] == [3, 4]
+
+    second = walinspect("ls", "--json", "archive").records[2]
+    assert second["lastIndex"] == 6
+    assert "--to-index 9" in restore("--to-index", 10, data="new", status=Exit.NOT_FOUND).stderr
+    for time in "2001-01-01T00:00:00Z", "2201-01-01T00:00:00Z":
+        assert "nearest" in restore("--to-time", time, data="new", status=Exit.NOT_FOUND).stderr
+    assert not Path("new").exists()
+
+
+def test_truncation_starts_a_timeline_even_if_the_last_entry_is_the_same(source):
+    (old,) = os.listdir("archive")
+    raftlog("truncate", "--data", source, "--after", 7)
+    source.append(["other", LINES[-1]])
+    assert "new timeline" in backup(source).stdout
+    restore()
+    assert Log("restored").read().stdout == source.read().stdout
+    restore("--history", old, data="old")
+    assert "line 8" in Log("old").read().stdout
+
+
+def test_retention_deletes_only_what_the_newest_base_does_not_need(source):
+    raftlog("compact", "--data", source, "--through", 4)
+    backup(source)
+    assert "restore points: 4-9" in backup(source, "--retention", "1ms").stdout
+    assert len(entry_objects()) == 2
+    restore()
+    assert Log("restored").read().stdout == source.read().stdout
+
+
+@pytest.mark.parametrize("status", [Exit.CORRUPT, Exit.FILE_MISSING])
+def test_damaged_object_names_the_nearest_point_and_leaves_no_log(source, status):
+    file = entry_objects()[1]
+    if status == Exit.CORRUPT:
+        file.write_bytes(file.read_bytes().replace(b"line 5", b"line X"))
+    else:
+        file.unlink()
+    assert "restore points: 0-3\n" in walinspect("verify", "archive", status=status).stdout
+    assert "nearest restore point is index 3" in restore(status=status).stderr
+    Log("restored").read(status=Exit.NOT_FOUND)
+    dump = walinspect("dump", "archive", status=(Exit.OK, Exit.CORRUPT))
+    assert "entry 7:" in dump.stdout and "entry 5:" not in dump.stdout and dump.stderr
+    restore("--to-index", 3)
+
+    file.unlink(missing_ok=True)
+    assert "restore points: 0-9\n" in backup(source).stdout
+
+
+def test_interrupted_restore_cannot_be_opened_and_can_be_repeated(source):
+    shutil.copytree(source.path, "restored/restore.unfinished")
+    assert "did not finish" in Log("restored").append(["x"], status=Exit.USAGE).stderr
+    assert "did not finish" in raftlog("serve", "--data", "restored", status=Exit.USAGE).stderr
+    restore()
+    assert Log("restored").read().stdout == source.read().stdout
+    # A crash after the files were moved, but before the restore was committed.
+    Path("restored/restore.unfinished").mkdir()
+    Log("restored").append(["x"], status=Exit.USAGE)
+
+
+def test_wrong_locations_are_rejected_without_changes(source):
+    other = Log("other")
+    other.append(["x"])
+    before = Log("archive").fingerprint(), other.fingerprint()
+    assert "another cluster or log" in backup(other, status=Exit.INCOMPATIBLE).stderr
+    assert "is not empty" in restore(data=other, status=Exit.USAGE).stderr
+    assert (Log("archive").fingerprint(), other.fingerprint()) == before
+
+    Path("readonly").mkdir(mode=0o555)
+    assert "is unavailable" in backup(source, to="readonly/a", status=Exit.IO_ERROR).stderr
+    assert "contains no archive" in restore(source="absent", status=Exit.NOT_FOUND).stderr
+    backup("readonly", to="unused", status=Exit.NOT_FOUND)
+    error = backup(source, to="s3://key:secret@bucket", status=Exit.USAGE).stderr
+    assert "s3://" in error and "secret" not in error
+
+    backup(other, to="second")
+    shutil.copytree("second", "archive", dirs_exist_ok=True)
+    assert "several clusters" in restore(status=Exit.INCOMPATIBLE).stderr

@@ -1,0 +1,208 @@
+"""`raftlog backup` and `raftlog restore` on clusters, including the drill in the backup guide."""
+
+import re
+import shlex
+import shutil
+import threading
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+
+import pytest
+import redis
+
+from harness.log import Log
+from harness.process import REPOSITORY, Exit, raftlog, run, spawn, walinspect
+
+
+class Guide:
+    """Provides the commands of the guide in order, with the paths and addresses of the test."""
+
+    def __init__(self):
+        text = (REPOSITORY / "Docs/Guides/Backup.md").read_text("utf-8")
+        text = re.sub(r"(?s)\n## Continuous archiving.*?(?=\n## )", "", text)
+        blocks = "".join(re.findall(r"(?s)```sh\n(.*?)```", text)).replace("\\\n", "")
+        self.commands = [line.strip() for line in blocks.splitlines() if line.strip()]
+
+    def next(self):
+        return self.commands.pop(0)
+
+
+def adapt(command, node, first=None, **values):
+    """Adapts a command for `node`. `first` is the restored node, if that is another one."""
+    first = first or node
+    replacements = {
+        "/var/lib/raftlog": node.log,
+        "/mnt/backup/raftlog": "archive",
+        "10.0.0.1:7001": first.peer_address,
+        "10.0.0.1:6379": first.client_address,
+        "2=10.0.0.2:7001": node.member,
+        "10.0.0.2:6379": node.client_address,
+        "--id 2": f"--id {node.id}",
+        "5820": values.get("index"),
+        "2026-03-01T14:30:00Z": values.get("time"),
+    }
+    pattern = "|".join(map(re.escape, replacements))
+    return shlex.split(re.sub(pattern, lambda match: str(replacements[match[0]]), command))
+
+
+def serve(command, node, first=None):
+    arguments = [*adapt(command, node, first), "--metrics", f"{node.host}:{node.admin_port}"]
+    output = Path(f"node-{node.id}.stderr").absolute()
+    node.process = spawn(*arguments, stdout=output, stderr=output)
+
+
+def contents(node):
+    """The keys, the stream and its consumer group."""
+    return {
+        "keys": {key: node.call("GET", key) for key in node.call("KEYS", "user:*")},
+        "records": node.call("XRANGE", "events", "-", "+"),
+        "groups": node.call("XINFO", "GROUPS", "events"),
+        "pending": [
+            (r[0], r[1], r[3]) for r in node.call("XPENDING", "events", "g", "-", "+", 9999)
+        ],
+    }
+
+
+def write(cluster, name, count=5):
+    def attempt():
+        node = cluster.leader()
+        for n in range(count):
+            node.call("SET", f"user:{name}:{n}", n)
+            node.call("XADD", "events", "*", name, n)
+        ((_, records),) = node.call(
+            "XREADGROUP", "GROUP", "g", name, "COUNT", 3, "STREAMS", "events", ">"
+        )
+        node.call("XACK", "events", "g", records[0][0])
+
+    cluster.retry_on_election(attempt)
+
+
+def create_group(cluster):
+    command = ("XGROUP", "CREATE", "events", "g", 0, "MKSTREAM")
+    cluster.wait_until(
+        lambda: cluster[1].try_call(*command) or cluster[1].try_call("EXISTS", "events"),
+        "the group exists",
+    )
+
+
+def wait_for_commit_hint(node):
+    applied = node.cluster.converge()
+    node.cluster.wait_until(
+        lambda: node.log.watermark().commit >= applied, "the commit is recorded"
+    )
+    return applied
+
+
+def restore(node, *arguments, data="restored"):
+    node.log = Log(Path(data).absolute())
+    address = ["--id", node.id, "--address", node.peer_address]
+    raftlog("restore", "--from", "archive", "--data", node.log, *address, *arguments)
+    node.start(peers=[node])
+    node.cluster.wait_until_ready()
+
+
+@pytest.mark.extended
+def test_disaster_recovery_drill_from_the_guide(cluster):
+    guide = Guide()
+    backup = guide.next()
+    cluster.start()
+    create_group(cluster)
+    for name in "abc":
+        write(cluster, name)
+        leader = cluster.leader()
+        if name != "c":
+            leader.call("RAFT", "SNAPSHOT")
+        leader.kill()
+        run(*adapt(backup, cluster.leader()))
+        leader.start()
+    write(cluster, "d")
+    expected = cluster.retry_on_election(lambda: contents(cluster[1]))
+    cluster.retry_on_election(lambda: cluster[1].call("FLUSHALL"))
+    wait_for_commit_hint(cluster[2])
+    run(*adapt(backup, cluster[2]))
+    for node in cluster:
+        node.kill()
+        shutil.rmtree(node.log.path)
+
+    first = cluster[1]
+    assert "restore points: " in run(*adapt(guide.next(), first)).stdout
+    assert "verdict: clean" in run(*adapt(guide.next(), first)).stdout
+    dump = run(*adapt(guide.next(), first)).stdout
+    index, time = re.search(r"entry (\d+):.* received (\S+)\n +FLUSHALL", dump).groups()
+    run(*adapt(guide.next(), first, index=int(index) - 1))
+    serve(guide.next(), first)
+    cluster.wait_until_ready()
+    join, add = guide.next(), guide.next()
+    for node in cluster[2], cluster[3]:
+        serve(join, node, first)
+        run(*adapt(add, node, first))
+    for node in cluster:
+        assert cluster.retry_on_election(lambda node=node: contents(node)) == expected
+    refusal = run(*adapt(backup, first), status=Exit.INCOMPATIBLE)
+    assert "archive of another cluster" in refusal.stderr
+    cluster.stop_and_verify()
+
+    first.log = Log("by-time")
+    assert f"through index {index} " in run(*adapt(guide.next(), first, time=time)).stdout
+    assert guide.commands == []
+
+
+def test_restore_keeps_streams_ends_sessions_and_stops_at_a_time(cluster):
+    node = cluster.start(size=1)[1]
+    create_group(cluster)
+    write(cluster, "a")
+    node.call("RAFT", "SNAPSHOT")
+    session = node.call("RAFT", "SESSION")
+    write(cluster, "b")
+    expected = contents(node)
+    raftlog("backup", "--data", node.log, "--to", "archive")
+    node.call("FLUSHALL")
+    later_session = node.call("RAFT", "SESSION")
+    term = node.status()["term"]
+    node.stop()
+    assert "added 1 object," in raftlog("backup", "--data", node.log, "--to", "archive").stdout
+
+    flush = walinspect("dump", "--json", "--key", "none", "archive").records[0]
+    time = datetime.fromtimestamp(0, timezone(timedelta(hours=2)))
+    time += timedelta(milliseconds=flush["timeMilliseconds"] - 1)
+    restore(node, "--to-time", time.isoformat(timespec="milliseconds"))
+    assert contents(node) == expected
+    assert node.status()["term"] > term
+    with pytest.raises(redis.ResponseError, match="SESSIONEXPIRED"):
+        node.call("RAFT", "SESSION", session, 1, "SET", "key", 1)
+    assert node.call("RAFT", "SESSION") > later_session
+
+
+@pytest.mark.extended
+def test_backup_excludes_uncommitted_entries(cluster):
+    leader = cluster.start().leader()
+    cluster.retry_on_election(lambda: leader.call("SET", "committed", 1))
+    leader = cluster.leader()
+    applied = wait_for_commit_hint(leader)
+    for node in cluster:
+        if node is not leader:
+            node.kill()
+    threading.Thread(target=leader.try_call, args=("SET", "uncommitted", 1), daemon=True).start()
+    cluster.wait_until(lambda: leader.status()["durable"] > applied, "the entry is stored")
+    assert f"index {applied}:" in raftlog("backup", "--data", leader.log, "--to", "archive").stdout
+    assert "uncommitted" not in walinspect("dump", "archive").stdout
+
+
+@pytest.mark.extended
+def test_restore_uses_an_older_snapshot_if_the_newest_is_corrupt(cluster):
+    node = cluster.start(size=1)[1]
+    create_group(cluster)
+    for name in "ab":
+        write(cluster, name)
+        node.call("RAFT", "SNAPSHOT")
+        wait_for_commit_hint(node)
+        raftlog("backup", "--data", node.log, "--to", "archive")
+    expected = contents(node)
+    node.kill()
+    newest = max(Path("archive").glob("*/snapshot-*"))
+    data = bytearray(newest.read_bytes())
+    data[-50] ^= 1
+    newest.write_bytes(data)
+    assert newest.name in walinspect("verify", "archive", status=Exit.CORRUPT).stdout
+    restore(node)
+    assert contents(node) == expected
