@@ -59,6 +59,8 @@ public struct NodeConfiguration: Sendable {
   public var stallTimeout = Duration.seconds(5)
   /// The options for Raft, storage, snapshots and scrubbing.
   public var options = NodeOptions()
+  /// Continuous archiving, or `nil` (the default) for none. Use the same store on all members.
+  public var archive: ArchiveOptions?
   /// The certificates for mutual TLS between the nodes, or `nil` for unencrypted connections.
   public var certificates: Certificates?
   /// The `NIOPosix` group on which to run, or `nil` for a thread of the node's own.
@@ -115,6 +117,7 @@ public struct NodeConfiguration: Sendable {
     guard stallTimeout > .zero else {
       throw invalid("stallTimeout is \(stallTimeout); use a positive duration")
     }
+    if let problem = archive?.problem { throw invalid(problem) }
     var result = ReplicatedLogOptions(
       id: id, path: directory, peers: [], logger: logger, metrics: metrics)
     do {
@@ -138,6 +141,7 @@ public struct NodeConfiguration: Sendable {
       throw invalid("the node has a listen address but no members; add the address for its peers")
     }
     result.node = options
+    result.archive = archive
     result.leaderTimeout = clampedTimeout
     result.stallTimeout = min(stallTimeout, .seconds(Int32.max))
     return result

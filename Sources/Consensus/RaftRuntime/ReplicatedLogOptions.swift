@@ -17,6 +17,7 @@ package struct ReplicatedLogOptions: Sendable {
   /// The `HOST:PORT` at which this node serves clients, which it tells its peers.
   package var clientAddress: String?
   package var node = NodeOptions()
+  package var archive: ArchiveOptions?
   /// How long a request waits for a leader before it fails with `notLeader`. Zero disables waiting.
   package var leaderTimeout = Duration.seconds(10)
   /// How long a file operation or a call of the state machine may take while the node is ready.

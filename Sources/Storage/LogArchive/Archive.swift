@@ -179,7 +179,13 @@ public struct Archive: Sendable {
   ///   - catalog: The catalog of the history to prune.
   ///   - time: Milliseconds since the Unix epoch.
   public func prune(_ catalog: inout ArchiveCatalog, before time: UInt64) throws(ArchiveError) {
-    let objects = catalog.prunable(before: time)
+    try prune(catalog.prunable(before: time), from: &catalog, before: time)
+  }
+
+  /// Deletes a prefix of `ArchiveCatalog.prunable(before:)`, and the remains of interrupted puts.
+  package func prune(
+    _ objects: [ArchiveObject], from catalog: inout ArchiveCatalog, before time: UInt64
+  ) throws(ArchiveError) {
     guard !objects.isEmpty else { return }
     var attempted: Set<ArchiveObject> = []
     defer { catalog.remove(attempted) }

@@ -109,6 +109,7 @@ extension Node {
 
   mutating func didAppend(batchBytes: Int) {
     space.bytesUntilCheck -= schedule.didAppend(batchBytes: batchBytes)
+    appendedBytes &+= batchBytes
   }
 
   var isWaitingForSpace: Bool { diskFull?.isWaiting ?? false }

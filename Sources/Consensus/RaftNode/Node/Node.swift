@@ -36,7 +36,11 @@ package struct Node: ~Copyable {
   /// The first index that local readers still need, or `LogIndex.max`. It must be positive. The
   /// driver sets it between steps, and sends `NodeEvent.unpinned` after raising it.
   package var firstPinned = LogIndex.max
-  /// The index through which the log would have been compacted without `firstPinned`.
+  /// The driver sets this between steps, and sends `NodeEvent.unpinned` after raising its index.
+  package var archiveHold = ArchiveHold()
+  /// The total size of the batches that have been appended since the node started.
+  package internal(set) var appendedBytes = 0
+  /// The index through which the log would have been compacted without pins and `archiveHold`.
   var delayedCompaction: LogIndex?
   /// The time at which to check again for segments that are no longer retained.
   var reclaimDeadline: Duration?

@@ -44,7 +44,7 @@ package enum NodeEvent: Sendable {
   case applied(
     LogIndex, firstRetained: LogIndex? = nil, lastDataIndex: LogIndex = 0, snapshotBytes: Int? = nil
   )
-  /// The driver has raised `Node.firstPinned`.
+  /// The driver has raised `Node.firstPinned` or the index of `Node.archiveHold`.
   case unpinned
   /// The state machine failed to apply an entry or to restore a snapshot.
   case stateMachineFailed(String)

@@ -30,6 +30,8 @@ public struct NodeOptions: Sendable {
   /// Rewrites each data entry that a follower has forwarded, before the leader appends it. The
   /// function must accept any payload and must preserve its size.
   package var rewriteForwarded: (@Sendable (Bytes) -> Bytes)?
+  /// Observes committed entries on their way to the state machine, for the simulator's checks.
+  package var willApply: (@Sendable ([StoredBatch]) -> Void)?
   /// The size of the largest state that this node has memory for, or `nil` for no limit. The node
   /// only reports it to its peers; see `ClusterNode.stateBytesMax`.
   package var stateBytesMax: Int?

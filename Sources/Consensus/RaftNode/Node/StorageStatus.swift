@@ -31,6 +31,8 @@ public struct StorageStatus: Hashable, Sendable {
   public var isBlockedOnRepair = false
   /// Whether the disk or the quota is full, so that this node has space only for deletions.
   public var isDiskFull = false
+  /// The progress of continuous archiving, or `nil` if the node has no archive.
+  public var archive: ArchiveStatus?
 }
 
 extension Node {

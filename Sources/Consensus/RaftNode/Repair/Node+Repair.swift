@@ -287,7 +287,10 @@ extension Node {
       return
     }
     if segmentScrubber.verifiedSnapshot == newest.uid {
+      // Corrupt entries cannot be archived from this node, so the archive must not keep them.
+      let held = exchange(&archiveHold.firstIndex, with: .max)
       compact(through: last)
+      archiveHold.firstIndex = held
     } else {
       scrubSnapshot()
     }

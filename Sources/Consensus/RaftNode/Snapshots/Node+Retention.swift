@@ -46,7 +46,8 @@ extension Node {
     let released = releasedIndex
     guard engine.manifest.segments[0].end?.index ?? .max <= released, schedule.policy.isAutomatic
     else { return nil }
-    let limit = min(released, compactionLimit(forSnapshotAt: applied), hold.index, firstPinned - 1)
+    let pinned = min(firstPinned, firstKeptForArchive)
+    let limit = min(released, compactionLimit(forSnapshotAt: applied), hold.index, pinned - 1)
     let first = core.terms.firstIndex
     var (bytes, last) = (0, LogIndex?.none)
     for segment in engine.manifest.segments {
@@ -75,7 +76,7 @@ extension Node {
 
   // MARK: Pins
 
-  /// Compacts the log through `index`, or as soon as no reader needs those entries.
+  /// Compacts the log through `index`, or as soon as no reader or archive needs those entries.
   mutating func compact(through index: LogIndex) {
     let last = limitToPins(index)
     step(.compact(through: last))
@@ -84,7 +85,7 @@ extension Node {
   /// Returns the index through which the log may be compacted now, and remembers the remainder.
   mutating func limitToPins(_ index: LogIndex) -> LogIndex {
     if index >= firstPinned { delayedCompaction = max(delayedCompaction ?? 0, index) }
-    return min(index, firstPinned - 1)
+    return limitToArchive(min(index, firstPinned - 1))
   }
 
   /// Frees the space that pins have kept in use.

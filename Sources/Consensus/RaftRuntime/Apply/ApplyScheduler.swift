@@ -46,10 +46,12 @@ final class ApplyScheduler: @unchecked Sendable {
   private let io: NodeIO
   private let reporter: NodeReporter
   private let context: any NodeContext
+  private let willApply: (@Sendable ([StoredBatch]) -> Void)?
 
   init(
     _ applier: Applier, applied: LogIndex, host: any NodeHost, io: NodeIO,
-    reporter: NodeReporter, context: any NodeContext
+    reporter: NodeReporter, context: any NodeContext,
+    willApply: (@Sendable ([StoredBatch]) -> Void)?
   ) {
     target = applied
     self.applier = applier
@@ -57,6 +59,7 @@ final class ApplyScheduler: @unchecked Sendable {
     self.io = io
     self.reporter = reporter
     self.context = context
+    self.willApply = willApply
   }
 
   /// Whether a request waits for an entry after `applied`.
@@ -100,7 +103,9 @@ final class ApplyScheduler: @unchecked Sendable {
 
   private func read(_ source: EntrySource) throws(ReadFailure) -> [StoredBatch] {
     do throws(LogError) {
-      return try io.readForApply(source, bytesMax: Self.batchBytesMax)
+      let batches = try io.readForApply(source, bytesMax: Self.batchBytesMax)
+      willApply?(batches)
+      return batches
     } catch {
       throw ReadFailure(error: error)
     }

@@ -11,6 +11,7 @@ final class MemberNode: @unchecked Sendable {
   let snapshots: SnapshotCoordinator
   let membership: MembershipCoordinator
   let retention: RetentionEnforcer
+  let archiver: Archiver?
   var scrubs = ScrubRequests()
   var damage = DamageTracker()
   /// The timer for `Node.deadline`.
@@ -22,13 +23,14 @@ final class MemberNode: @unchecked Sendable {
 
   init(
     _ node: consuming Node, applyScheduler: ApplyScheduler, snapshots: SnapshotCoordinator,
-    membership: MembershipCoordinator, retention: RetentionEnforcer
+    membership: MembershipCoordinator, retention: RetentionEnforcer, archiver: Archiver?
   ) {
     self.node = node
     self.applyScheduler = applyScheduler
     self.snapshots = snapshots
     self.membership = membership
     self.retention = retention
+    self.archiver = archiver
   }
 
   /// The node's storage status, completed with the state that only the runtime has.
@@ -37,6 +39,7 @@ final class MemberNode: @unchecked Sendable {
     storage.damagedFiles = damage.listedFiles
     storage.unrepairedFileCount = damage.unrepaired.count
     if applyScheduler.unreadableIndex > node.applied { storage.isBlockedOnRepair = true }
+    storage.archive = archiver?.status
     return storage
   }
 
@@ -44,6 +47,12 @@ final class MemberNode: @unchecked Sendable {
   var firstPinned: LogIndex {
     get { node.firstPinned }
     set { node.firstPinned = newValue }
+  }
+
+  /// See `Node.archiveHold`.
+  var archiveHold: ArchiveHold {
+    get { node.archiveHold }
+    set { node.archiveHold = newValue }
   }
 
   /// Queues an event.

@@ -13,7 +13,7 @@ import Synchronization
 final class NodeIO: Sendable {
   private let host: any NodeHost
   private let reporter: NodeReporter
-  private let directory: any StorageDirectory
+  let directory: any StorageDirectory
   private let throttledDirectory: any StorageDirectory
   /// The directory for operations whose failure would halt the node.
   let retryingDirectory: RetryingDirectory

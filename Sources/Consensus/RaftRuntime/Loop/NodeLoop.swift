@@ -94,18 +94,26 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   ///
   /// This runs on the lane that opens the log, so it must not access mutable state.
   private func makeMember(_ node: consuming Node) -> MemberNode {
-    let applied = node.status.applied
+    let (applied, group) = (node.status.applied, node.group)
+    let archiver = options.archive.map {
+      Archiver(
+        $0, group: group, host: host, directory: io.directory,
+        reporter: ArchiveReporter(options, $0), context: self)
+    }
     return MemberNode(
       node,
       applyScheduler: ApplyScheduler(
-        applier, applied: applied, host: host, io: io, reporter: reporter, context: self),
+        applier, applied: applied, host: host, io: io, reporter: reporter, context: self,
+        willApply: options.node.willApply),
       snapshots: SnapshotCoordinator(applier, io: io, reporter: reporter, context: self),
       membership: MembershipCoordinator(options, host: host, proposals: proposals, context: self),
-      retention: RetentionEnforcer(host: host, proposals: proposals, context: self))
+      retention: RetentionEnforcer(host: host, proposals: proposals, context: self),
+      archiver: archiver)
   }
 
   private func run(_ member: MemberNode) {
     stage = .member(member)
+    member.archiver?.start(member)
     reporter.started(member.node, at: options.localAddress)
     leadership.publish(Leadership(term: member.node.term))
     peers.becameMember(member)

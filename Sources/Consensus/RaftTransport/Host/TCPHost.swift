@@ -23,6 +23,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   /// The node's event loop. A server can share it to avoid thread switches.
   package let loop: any EventLoop
   private let workers: [HostLane: Worker]
+  /// The thread of the archive lane, once that lane has been used.
+  private let archiveWorker = Mutex<Worker?>(nil)
   package let messageQueue: LogMessageQueue?
   /// A logger that never blocks, because it writes to `messageQueue`.
   package let logger: Logger
@@ -53,7 +55,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   /// directly in an array.
   private struct WorkItem { let work: @Sendable () -> Void }
 
-  /// Starts one thread for each lane, and one for the event loop unless a group is given.
+  /// Starts one thread for each essential lane, and one for the event loop unless a group is given.
   ///
   /// - Parameters:
   ///   - logger: Receives connection events and rejections.
@@ -80,7 +82,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     self.tls = tls
     var workers: [HostLane: Worker] = [:]
     do throws(Errno) {
-      for lane in HostLane.allCases { workers[lane] = try Worker() }
+      for lane in HostLane.essential { workers[lane] = try Worker() }
     } catch {
       for worker in workers.values { worker.stop() }
       tls?.stop()
@@ -143,10 +145,16 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   @discardableResult
   package func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool {
-    workers[lane]!.enqueue(work)
+    if let worker = workers[lane] { return worker.enqueue(work) }
+    return archiveWorker.withLock { worker in
+      if worker == nil, !isShutDown.withLock({ $0 }) { worker = try? Worker() }
+      return worker?.enqueue(work) ?? false
+    }
   }
 
-  package func progress(of lane: HostLane) -> UInt64? { workers[lane]!.progress }
+  package func progress(of lane: HostLane) -> UInt64? {
+    (workers[lane] ?? archiveWorker.withLock { $0 })?.progress
+  }
 
   package func sleep(_ time: Duration) { BlockingThread.sleep(for: time) }
 
@@ -155,7 +163,9 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     tls?.stop()
     // Drain the event loop first, because its remaining tasks may submit work to the lanes.
     if let shared { await shared.close() } else { try? await loop.submit {}.get() }
-    for lane in HostLane.allCases { await workers[lane]!.shutdown() }
+    for lane in HostLane.essential { await workers[lane]!.shutdown() }
+    // Do not wait for the store, which may never respond.
+    archiveWorker.withLock { $0?.stop() }
     try? await group?.shutdownGracefully()
     await messageQueue?.flush()
   }

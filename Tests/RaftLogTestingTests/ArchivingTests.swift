@@ -1,0 +1,133 @@
+import LogArchive
+import LogFormat
+import Raft
+import RaftLog
+import RaftLogTesting
+import SimulatedIO
+import Testing
+
+@Suite struct ArchivingTests {
+  private let store = SimulatedArchiveStore()
+
+  private func cluster(
+    nodes: Int = 3, seed: UInt64 = 1,
+    _ configure: @escaping (inout NodeConfiguration) -> Void = { _ in }
+  ) throws -> BlobCluster {
+    let cluster = try BlobCluster(nodes: nodes, seed: seed) { [store] in
+      var configuration = $0
+      configuration.archive = ArchiveOptions(store: store)
+      configuration.archive?.interval = .milliseconds(200)
+      configure(&configuration)
+      return ReplicatedStateMachine(
+        Blobs(), codec: CommandCodec(command: Blobs.codec, output: nil),
+        configuration: configuration)
+    }
+    _ = try cluster.leader()
+    cluster.advance(by: .milliseconds(500))
+    return cluster
+  }
+
+  /// Writes 32 KB and takes a snapshot on every node, several times.
+  private func writeAndSnapshot(_ cluster: BlobCluster, rounds: Int = 4) async throws {
+    for _ in 0..<rounds {
+      for _ in 0..<2 { try cluster.perform(Blobs.set(0)) }
+      cluster.advance(by: .milliseconds(100))
+      for node in cluster.nodes where cluster.isUp(node) {
+        _ = try await cluster.run { try await cluster[node].takeSnapshot() }
+      }
+    }
+  }
+
+  private func archiveStatus(_ cluster: BlobCluster) async throws -> ArchiveStatus {
+    let leader = try cluster.leader()
+    return try await cluster.run { try await cluster[leader].storage()!.archive! }
+  }
+
+  private func commit(_ cluster: BlobCluster) async throws -> LogIndex {
+    try await cluster.status(of: try cluster.leader()).commit
+  }
+
+  private var restorePoints: [ClosedRange<LogIndex>] {
+    get throws { try Archive(store: store).catalog().restorePoints }
+  }
+
+  @Test func newLeaderClosesTheBacklogOfAnOutageAndAllNodesThenCompact() async throws {
+    let cluster = try cluster()
+    let archived = try await commit(cluster)
+    store.isAvailable = false
+    try await writeAndSnapshot(cluster)
+    let failing = try await archiveStatus(cluster)
+    #expect(failing.error != nil && failing.lagEntries >= 6 && failing.lag > .zero)
+    for node in cluster.nodes { #expect(try await cluster.status(of: node).compacted <= archived) }
+
+    let old = try cluster.leader()
+    cluster.kill(old)
+    _ = try cluster.leader()
+    try cluster.restart(old)
+    store.isAvailable = true
+    cluster.advance(by: .seconds(1))
+    let (last, status) = (try await commit(cluster), try await archiveStatus(cluster))
+    #expect(try restorePoints == [0...last])
+    #expect(status.restorePoints == 0...last && status.error == nil && status.lag == .zero)
+    for node in cluster.nodes where node != old {
+      #expect(try await cluster.status(of: node).compacted > archived)
+    }
+  }
+
+  @Test func backlogAboveTheLimitIsCompactedAndLeavesAGap() async throws {
+    let cluster = try cluster(nodes: 1) { $0.archive?.unarchivedBytesMax = 50_000 }
+    let archived = try await commit(cluster)
+    store.isAvailable = false
+    try await writeAndSnapshot(cluster, rounds: 6)
+    let snapshot = try await commit(cluster)
+    try cluster.perform(Blobs.delete(0))
+    store.isAvailable = true
+    cluster.advance(by: .seconds(1))
+    #expect(try restorePoints == [0...archived, snapshot...snapshot + 1])
+    #expect(try await archiveStatus(cluster).gapCount == 1)
+  }
+
+  @Test func backlogDoesNotUseSpaceThatWritesNeed() async throws {
+    let cluster = try cluster(nodes: 1)
+    cluster[diskOf: 1].capacity = 600_000
+    store.isAvailable = false
+    try await writeAndSnapshot(cluster, rounds: 20)
+    #expect(cluster[diskOf: 1].diskFullErrors == 0)
+  }
+
+  @Test func pruningKeepsTheRetentionPeriod() async throws {
+    let cluster = try cluster(nodes: 1) { $0.archive?.retention = .seconds(4) }
+    try await writeAndSnapshot(cluster, rounds: 1)
+    let first = try await commit(cluster)
+    cluster.advance(by: .seconds(3))
+    #expect(try restorePoints == [0...first])
+    try await writeAndSnapshot(cluster, rounds: 1)
+    cluster.advance(by: .seconds(3))
+    #expect(try await restorePoints == [first...commit(cluster)])
+  }
+
+  @Test func anotherClustersArchiveIsNotModified() async throws {
+    _ = try cluster(nodes: 1)
+    let objects = try store.list()
+    let other = try cluster(nodes: 1, seed: 2)
+    try other.perform(Blobs.set(0))
+    other.advance(by: .seconds(1))
+    #expect(try await archiveStatus(other).error?.contains("another cluster") == true)
+    #expect(try store.list() == objects)
+  }
+
+  @Test func logThatWasRolledBackDoesNotContinueTheArchive() async throws {
+    let cluster = try cluster(nodes: 1)
+    let copy = cluster[diskOf: 1].afterProcessCrash()
+    for _ in 0..<2 { try cluster.perform(Blobs.set(0, bytes: 8)) }
+    cluster.advance(by: .seconds(1))
+    let objects = try store.list()
+    cluster.kill(1)
+    cluster[diskOf: 1] = copy
+    try cluster.restart(1)
+    for _ in 0..<5 { try cluster.perform(Blobs.set(1, bytes: 8)) }
+    cluster.advance(by: .seconds(1))
+    #expect(try await archiveStatus(cluster).error?.contains("rolled back") == true)
+    #expect(try store.list() == objects)
+  }
+}
