@@ -8,6 +8,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   let plan: RuntimePlan
   let workload: Clients
   let oracle: RuntimeOracle
+  let archive: ArchiveSimulation?
   let nodes: TestCluster<Clients.Node>
   /// The names of the tasks that have not finished.
   private(set) var unfinishedTasks: [String] = []
@@ -24,10 +25,13 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   init(_ plan: RuntimePlan, _ workload: Clients, _ oracle: RuntimeOracle, seed: UInt64) throws {
     (self.plan, self.workload, self.oracle) = (plan, workload, oracle)
     random = SplitMix64(seed: seed)
+    let archive = plan.archives ? ArchiveSimulation(oracle, seed: seed &+ 2) : nil
+    self.archive = archive
     nodes = try TestCluster(nodes: plan.nodes, seed: seed, in: oracle.world) {
       var configuration = $0
       configuration.options = plan.options
       configuration.logger = oracle.logger
+      archive?.configure(&configuration)
       // The Redis server waits for a leader itself.
       configuration.requestTimeout =
         workload is any RedisServerWorkload ? .zero : plan.leaderTimeout
@@ -47,6 +51,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   /// Runs the clients and performs the actions, and starts the liveness phase at `end`.
   func run(_ actions: [RuntimeAction], until end: Duration) throws {
     defer { shutdown() }
+    startArchiveFaults()
     for client in 1...plan.clients {
       startTask("client \(client)") { [self, generator = self.random.split()] in
         var random = generator
@@ -74,11 +79,13 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     if let fault = plan.persistentFault, oracle.result.violation == nil {
       try checkProgress(under: fault)
     }
+    try checkArchive()
     if oracle.result.violation == nil { oracle.checkHistory() }
   }
 
   private func shutdown() {
     hasLoad = false
+    archive?.endFaults()
     for node in nodes.nodes { kill(node) }
     // After a violation, tasks may still be running. Let them finish, so that they free the nodes.
     nodes.advance(by: .seconds(10))

@@ -3,7 +3,7 @@ import LogFormat
 /// Runs the production runtime with concurrent clients under random faults, and checks
 /// linearizability and liveness.
 ///
-/// The seed determines the entire run.
+/// The seed determines the entire run. With an odd seed, the nodes also archive continuously.
 package struct RuntimeExplorer {
   package static let defaultSteps = 20
 
@@ -15,7 +15,7 @@ package struct RuntimeExplorer {
   /// the clients, unless `clientKind` is set.
   package init(seed: UInt64, steps: Int = defaultSteps, clientKind: RuntimePlan.ClientKind? = nil) {
     var random = SplitMix64(seed: seed)
-    plan = RuntimePlan(&random, clientKind: clientKind)
+    plan = RuntimePlan(&random, clientKind: clientKind, archives: !seed.isMultiple(of: 2))
     clusterSeed = random.next()
     var time = Duration.zero
     actions = (0..<steps).map { [plan] _ in

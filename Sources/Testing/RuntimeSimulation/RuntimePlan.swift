@@ -18,12 +18,15 @@ package struct RuntimePlan: Sendable {
   let clients: Int
   let clientKind: ClientKind
   let leaderTimeout: Duration
+  /// Whether the nodes archive to a store that has faults.
+  let archives: Bool
   /// The kinds of action that this run may perform: `heal` and about half of the others, chosen at
   /// random. Omitting some kinds exercises the rest more intensively (swarm testing).
   let kinds: [RuntimeAction.Kind]
   private(set) var options = NodeOptions.small
 
-  init(_ random: inout SplitMix64, clientKind: ClientKind?) {
+  init(_ random: inout SplitMix64, clientKind: ClientKind?, archives: Bool) {
+    self.archives = archives
     nodes = random.pick([1, 2, 3, 3, 3, 3, 4, 5])
     clients = 2 + random.next(below: 4)
     let randomKind = random.pick([ClientKind.redis, .streams, .inMemory, .persistent, .log])
@@ -56,7 +59,7 @@ package struct RuntimePlan: Sendable {
   /// A one-line description for failure reports.
   package var summary: String {
     "\(nodes) nodes; \(clients) \(clientKind) clients; "
-      + "leader timeout \(leaderTimeout); actions: "
+      + (archives ? "archive; " : "") + "leader timeout \(leaderTimeout); actions: "
       + kinds.map { "\($0)" }.joined(separator: ", ")
   }
 }

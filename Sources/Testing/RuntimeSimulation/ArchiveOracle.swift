@@ -1,0 +1,138 @@
+import LogArchive
+import LogFormat
+import LogRecovery
+import LogStorage
+import RaftLogTesting
+
+/// Compares an archive with the committed history, which it learns from the nodes' state machines.
+///
+/// After every change of the store, these conditions must hold:
+/// - Every object is intact and agrees with the committed entries.
+/// - Every restore point has a base, the range that the base retains and the entries after it.
+/// - A restore point disappears only if a later entry was committed before the retention period.
+final class ArchiveOracle: @unchecked Sendable {
+  let store = SimulatedArchiveStore()
+  private(set) var restorePoints: [ClosedRange<LogIndex>] = []
+  private let oracle: RuntimeOracle
+  private let retention: Duration?
+  /// The committed entries, and the time in nanoseconds at which a node first applied each.
+  private var committed: [LogIndex: (entry: Entry, time: UInt64)] = [:]
+  /// The entries that the archive has ever had. Some may not have been applied yet.
+  private var archived: [LogIndex: Entry] = [:]
+  /// The indices of the entries that were read from each object, by name.
+  private var contents: [String: Range<LogIndex>] = [:]
+
+  init(_ oracle: RuntimeOracle, retention: Duration?) {
+    self.oracle = oracle
+    self.retention = retention
+  }
+
+  private var archive: Archive { Archive(store: store) }
+
+  /// The first archived entry that no node has applied.
+  var unappliedIndex: LogIndex? { archived.keys.filter { committed[$0] == nil }.min() }
+
+  func willApply(_ batches: [StoredBatch]) {
+    checking {
+      for stored in batches {
+        for entry in try stored.batch.entries(in: stored.indices)
+        where committed[entry.index] == nil {
+          committed[entry.index] = (entry, oracle.world.now)
+          if let other = archived[entry.index] { compare(other, with: entry) }
+        }
+      }
+    }
+  }
+
+  func storeDidChange() {
+    checking {
+      guard let catalog = try archive.catalogs().first else { return compare(points: []) }
+      var present = RangeSet<LogIndex>()
+      for object in catalog.objects {
+        let indices = try contents[object.name] ?? read(object)
+        contents[object.name] = indices
+        present.insert(contentsOf: indices)
+      }
+      for point in catalog.restorePoints.flatMap({ [$0.lowerBound, $0.upperBound] }) {
+        guard let base = catalog.base(for: point), base.last.index <= point,
+          RangeSet(base.previous.index + 1..<point + 1).isSubset(of: present)
+        else { return oracle.recordViolation("the archive cannot restore its point \(point)") }
+      }
+      compare(points: catalog.restorePoints)
+    }
+  }
+
+  /// Reads all restore points as a restore would. Call this once all entries have been applied.
+  func checkContents() {
+    if let index = unappliedIndex {
+      oracle.recordViolation("entry \(index) was archived but never applied")
+    }
+    checking {
+      let catalog = try archive.catalog()
+      for points in catalog.restorePoints {
+        var next = (catalog.base(for: points.lowerBound)?.previous.index ?? 0) + 1
+        guard next <= points.upperBound else { continue }
+        try archive.read(next...points.upperBound, in: catalog) { entries in
+          for entry in entries {
+            compare(entry, with: committed[next]?.entry)
+            next += 1
+          }
+          return true
+        }
+        if next <= points.upperBound { oracle.recordViolation("the archive lacks entry \(next)") }
+      }
+    }
+    if restorePoints.count > 1 { oracle.count(.archiveGap) }
+  }
+
+  /// Verifies a new object, and returns the indices of its entries.
+  private func read(_ object: ArchiveObject) throws -> Range<LogIndex> {
+    try archive.verify(object)
+    guard object.kind == .entries else {
+      let boundary = object.kind == .snapshot ? try archive.snapshot(object).header.boundary : nil
+      if boundary?.index ?? 0 != object.previous.index
+        || committed[object.last.index]?.entry.term ?? 0 != object.last.term
+      {
+        oracle.recordViolation("the archived base \(object.name) is not a committed state")
+      }
+      return 0..<0
+    }
+    let indices = object.previous.index + 1...object.last.index
+    try archive.read(indices, in: ArchiveCatalog(history: object.history, objects: [object])) {
+      for entry in $0 {
+        compare(entry, with: committed[entry.index]?.entry ?? archived[entry.index] ?? entry)
+        archived[entry.index] = entry
+      }
+      return true
+    }
+    return Range(indices)
+  }
+
+  private func compare(_ entry: Entry, with expected: Entry?) {
+    guard entry != expected else { return }
+    oracle.recordViolation("archived entry \(entry.index) is not the committed entry")
+  }
+
+  private func compare(points: [ClosedRange<LogIndex>]) {
+    let previous = RangeSet(exchange(&restorePoints, with: points).map { Range($0) })
+    guard let lost = previous.subtracting(RangeSet(points.map { Range($0) })).ranges.last else {
+      return
+    }
+    // Wall clock times are rounded to milliseconds.
+    if let retention, let time = committed[lost.upperBound]?.time,
+      .nanoseconds(oracle.world.now - time) + .milliseconds(1) >= retention,
+      points.last?.upperBound ?? 0 >= lost.upperBound
+    {
+      return oracle.count(.archivePruning)
+    }
+    oracle.recordViolation("the archive lost the restore points \(lost)")
+  }
+
+  private func checking(_ body: () throws -> Void) {
+    do {
+      try body()
+    } catch {
+      oracle.recordViolation("the archive cannot be checked: \(error)")
+    }
+  }
+}
