@@ -100,6 +100,29 @@ groups:
         annotations:
           summary: The node drops log messages. Check the process that reads its standard error.
 
+  - name: raftlog-archive
+    rules:
+      # Assumes that --archive-every is well below five minutes.
+      - alert: RaftlogArchiveLagging
+        expr: raftlog_archive_lag_seconds > 300
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Recent writes are not in the archive. Check that the store responds.
+
+      - alert: RaftlogArchiveFailing
+        expr: raftlog_archive_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node cannot use the archive. `raftlog status` gives the reason.
+
+      - alert: RaftlogArchiveGap
+        expr: increase(raftlog_archive_gaps_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A period cannot be restored. Check the store and --archive-backlog-max.
+
   - name: raftlog-integrity
     rules:
       # The second condition covers damage that a new target reports in its first sample.

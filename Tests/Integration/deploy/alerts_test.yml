@@ -108,6 +108,24 @@ tests:
         exp_samples:
           - {labels: '{alertname="RaftlogCertificateExpiring", instance="a"}', value: 1}
 
+  - name: archive, where a short outage is harmless
+    interval: 1m
+    input_series:
+      - *ready
+      - {series: 'raftlog_archive_lag_seconds{instance="a"}', values: 0+60x10}
+      - {series: 'raftlog_archive_failing{instance="a"}', values: 1x10}
+      - {series: 'raftlog_archive_gaps_total{instance="a"}', values: 0x5 1x4}
+      - {series: 'raftlog_archive_lag_seconds{instance="b"}', values: 5x7 0+60x2}
+      - {series: 'raftlog_archive_failing{instance="b"}', values: 0x7 1x2}
+      - {series: 'raftlog_archive_gaps_total{instance="b"}', values: 1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftlogArchiveLagging", instance="a"}', value: 1}
+          - {labels: '{alertname="RaftlogArchiveFailing", instance="a"}', value: 1}
+          - {labels: '{alertname="RaftlogArchiveGap", instance="a"}', value: 1}
+
   - name: dropped log messages
     interval: 1m
     input_series:

@@ -35,7 +35,7 @@ def unit():
 
 @pytest.fixture
 def hosts(network):
-    """Three ready nodes, installed as the README describes."""
+    """Three ready nodes, installed as the README describes, with an archive for its metrics."""
     passwords = deployment.make_secrets("systemd", with_test_addresses)
     network.client_options = deployment.client_options(passwords)
     command = deployment.variables(unit())["ExecStart"].replace("%i", "main").split()
@@ -45,6 +45,7 @@ def hosts(network):
         settings = re.sub(
             r"(?m)(?<=_ID=)1$|1(?=:6379|:7080)", str(node.id), deployment.read("node.env")
         )
+        settings += f"RAFTLOG_ARCHIVE={Path('archive').absolute()}\n"
         (etc / "main.env").write_text(
             with_test_addresses(settings) + Path("secrets/passwords.env").read_text()
         )

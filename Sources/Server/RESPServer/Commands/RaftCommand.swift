@@ -164,7 +164,21 @@ extension StorageStatus {
       "file=\($0.name),state=\($0.state.rawValue),entries=\($0.entries),fault=\($0.fault)"
     }
     return [("disk_full", isDiskFull ? "yes" : "no"), ("unrepaired", "\(unrepairedFileCount)")]
-      + files.enumerated().map { ("damage\($0)", $1) }
+      + files.enumerated().map { ("damage\($0)", $1) } + (archive?.infoFields ?? [])
+  }
+}
+
+extension ArchiveStatus {
+  /// The fields for `RAFT STATUS`.
+  fileprivate var infoFields: [(String, String)] {
+    let fields = [
+      ("archive_first", restorePoints.map { "\($0.lowerBound)" } ?? "none"),
+      ("archive_last", restorePoints.map { "\($0.upperBound)" } ?? "none"),
+      ("archive_gaps", "\(gapCount)"), ("archive_lag_entries", "\(lagEntries)"),
+      ("archive_lag_seconds", "\(lag.components.seconds)"),
+    ]
+    guard let error else { return fields }
+    return fields + [("archive_error", String(error.map { $0.isNewline ? " " : $0 }))]
   }
 }
 

@@ -23,7 +23,8 @@ struct StatusCommand: ParsableCommand {
         LAG          the highest LAST of all listed nodes minus this node's LAST
 
       The reasons why nodes are not ready, full memory or disks, unresponsive members, and damaged \
-      files with the state of their repair are listed below the table.
+      files with the state of their repair are listed below the table. So are the restore points \
+      and the lag of the archive, if the nodes have one.
 
       FIRST, LAST and APPLIED are omitted as needed to fit the terminal. Without a terminal, the \
       width is $COLUMNS or 80. Scripts should use the RAFT STATUS command.

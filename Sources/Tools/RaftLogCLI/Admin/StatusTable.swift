@@ -51,7 +51,8 @@ struct StatusTable {
       }
     }
     let notes =
-      nodes.flatMap(Self.problems).flatMap { TextFormat.wrapped($0, width: terminal.width) }
+      (nodes.flatMap(Self.problems) + nodes.flatMap(Self.archiveNotes))
+      .flatMap { TextFormat.wrapped($0, width: terminal.width) }
       + nodes.flatMap(Self.damagedFiles)
     return notes.isEmpty ? lines : lines + [""] + notes
   }
@@ -71,6 +72,19 @@ struct StatusTable {
       "node \(node["id"] ?? "-") \($0.note)"
     }
     return (unready ?? []) + full + silent.map { "node \($0) is not responding to the leader" }
+  }
+
+  /// Describes the archive as the leader sees it, and any node's failure to use it.
+  private static func archiveNotes(of node: NodeStatusReport) -> [String] {
+    let failure = node["archive_error"].map { ["node \(node["id"] ?? "-") cannot archive: \($0)"] }
+    guard node["role"] == "leader", let first = node["archive_first"],
+      let last = node["archive_last"], let gaps = node["archive_gaps"],
+      let entries = node["archive_lag_entries"], let seconds = node["archive_lag_seconds"]
+    else { return failure ?? [] }
+    let points = last == "none" ? "no known restore point" : "restorable from \(first) to \(last)"
+    let earlier = gaps == "0" ? "" : "; earlier gaps: \(gaps)"
+    let lag = "\(entries) \(entries == "1" ? "entry" : "entries"), \(seconds) s"
+    return ["archive: \(points); lag: \(lag)\(earlier)"] + (failure ?? [])
   }
 
   /// The notes for the limits at which a node stays ready but rejects writes.

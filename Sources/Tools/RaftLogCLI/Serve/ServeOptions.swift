@@ -126,6 +126,34 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       """
+      Archive committed entries and snapshots continuously, for `raftlog restore`. Use a directory \
+      that all nodes share, as a path or a file:// URL. (default: no archive)
+      """, valueName: "url"))
+  var archive: String?
+
+  @Option(
+    help: .init("The time between uploads to --archive. (default: 10s)", valueName: "duration"))
+  var archiveEvery: String?
+
+  @Option(
+    help: .init(
+      """
+      How far back --archive stays restorable. Older data is deleted. Use `off` to delete nothing. \
+      (default: 7d)
+      """, valueName: "duration"))
+  var archiveRetention: String?
+
+  @Option(
+    help: .init(
+      """
+      The size of the log that the node keeps while --archive lacks it. Beyond this size, the log \
+      is compacted and the archive has a gap. (default: 1GiB)
+      """, valueName: "size"))
+  var archiveBacklogMax: String?
+
+  @Option(
+    help: .init(
+      """
       Enable lease reads, which the leader serves without contacting a quorum. The value, such as \
       1%, is the maximum difference between the clock rates of any two nodes. Greater drift can \
       cause stale reads. Use the same value on all nodes. (default: no lease reads)

@@ -42,6 +42,7 @@ struct ServeSession: Sendable {
     configuration.listenAddress = settings.listenAddress
     configuration.clientAddress = settings.clientAddress
     configuration.options = settings.node
+    configuration.archive = settings.archive
     configuration.logger = logger
     configuration.metrics = metrics
     configuration.certificates = settings.certificates

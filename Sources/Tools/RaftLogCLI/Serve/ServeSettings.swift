@@ -1,4 +1,5 @@
 import Configuration
+import LogArchive
 import LogFormat
 import LogStorage
 import RESPServer
@@ -36,6 +37,7 @@ struct ServeSettings {
   /// Whether the node may listen on the network without TLS or a password.
   var isInsecure = false
   var node = NodeOptions()
+  var archive: ArchiveOptions?
   let memory: MemoryPlan
   /// The address of the admin HTTP server, or `nil` to disable it.
   var adminAddress: (host: String, port: Int)?
@@ -76,6 +78,7 @@ struct ServeSettings {
     } else if let cycle = try sources.duration("scrub-every") {
       node.scrubCycle = cycle
     }
+    archive = try Self.archiveOptions(sources)
     try Self.setTimeouts(sources, in: &node.raft)
     node.raft.clockDriftMax = try sources.thousandths("clock-drift")
     let files = ["tls-cert", "tls-key", "tls-ca"].compactMap { sources[$0] }
@@ -189,6 +192,30 @@ struct ServeSettings {
     policy.entries = entries
     policy.entriesKept = kept ?? policy.entriesKept
     return policy
+  }
+
+  private static func archiveOptions(_ sources: SettingsReader) throws -> ArchiveOptions? {
+    guard let url = sources["archive"] else {
+      for name in ["archive-every", "archive-retention", "archive-backlog-max"]
+      where sources[name] != nil {
+        throw CommandFailure(.usage, "\(name) needs an archive; set --archive or remove \(name)")
+      }
+      return nil
+    }
+    var options: ArchiveOptions
+    do {
+      options = ArchiveOptions(store: try Archive(url: url).store)
+    } catch {
+      throw CommandFailure(.usage, "archive: \(error)")
+    }
+    options.interval = try sources.duration("archive-every") ?? options.interval
+    options.retention =
+      sources["archive-retention"] == "off"
+      ? nil : try sources.duration("archive-retention") ?? options.retention
+    options.unarchivedBytesMax =
+      try sources.size("archive-backlog-max") ?? options.unarchivedBytesMax
+    if let problem = options.problem { throw CommandFailure(.usage, problem) }
+    return options
   }
 
   private static func parsePeers(_ text: String, localID id: NodeID) throws -> [PeerAddress] {

@@ -1,0 +1,102 @@
+"""`raftlog serve --archive` with a directory that becomes unavailable."""
+
+import contextlib
+import time
+from pathlib import Path
+
+import pytest
+
+from harness.cluster import client_addresses
+from harness.process import Exit, process_status, raftlog
+
+ARCHIVE = Path("mount/archive")
+
+
+@contextlib.contextmanager
+def store_outage():
+    """Replaces the link to the archive's parent with a file, so that every request fails."""
+    Path("file").touch()
+    Path("file").replace(ARCHIVE.parent)
+    yield
+    Path("link").symlink_to("volume")
+    Path("link").replace(ARCHIVE.parent)
+
+
+def start(cluster, *arguments):
+    """Starts a cluster whose store is reached through a link that can be replaced atomically."""
+    Path("volume").mkdir()
+    ARCHIVE.parent.symlink_to("volume")
+    return cluster.start("--archive", ARCHIVE.absolute(), *arguments)
+
+
+def wait_until_archived(cluster):
+    """Waits until the commit index is a restore point, and returns the leader's status."""
+
+    def status():
+        fields = cluster.leader().status()
+        is_complete = fields.get("archive_last", "none") == fields.get("commit")
+        return is_complete and "archive_error" not in fields and fields
+
+    return cluster.wait_until(status, "the archive has all entries")
+
+
+def test_archive_catches_up_after_an_outage_and_a_failover(cluster):
+    start(cluster, "--archive-every=100ms", "--snapshot-entries=20", "--keep-entries=1")
+    before = wait_until_archived(cluster)
+    with store_outage():
+        cluster.retry_on_election(lambda: cluster.leader().fill(100, keys=10, value_bytes=100))
+        cluster.wait_until(lambda: cluster.leader().metric("raftlog_archive_failing"), "a failure")
+        cluster.wait_until(lambda: cluster.leader().metric("raftlog_archive_lag_seconds"), "lag")
+        table = raftlog("status", "--at", client_addresses(cluster), status=None).stdout
+        assert "cannot archive: " in table
+        old = cluster.leader()
+        old.kill()
+    after = wait_until_archived(cluster)
+    assert after["commit"] > before["commit"] + 100
+    assert (after["archive_first"], after["archive_gaps"]) == (before["archive_first"], 0)
+    assert "archiving failed; retrying" in old.stderr
+    cluster.stop()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--archive=s3://key:secret@bucket"], "s3://, which is not supported"),
+        (["--archive-every=1s"], "archive-every needs an archive"),
+        (["--archive=a", "--archive-every=2d"], "from 1 millisecond to 1 day"),
+    ],
+)
+def test_invalid_setting_is_a_usage_error(arguments, message):
+    error = raftlog("serve", "--data=data", *arguments, status=Exit.USAGE).stderr
+    assert message in " ".join(error.split()) and "secret" not in error
+
+
+@pytest.mark.extended
+@pytest.mark.linux
+def test_two_minute_outage_under_load(cluster):
+    def peak_memory(node):
+        return int(process_status(node.process.pid)["VmHWM"].split()[0]) << 10
+
+    def write(megabytes):
+        writes = 16 * megabytes
+        cluster.retry_on_election(lambda: cluster.leader().fill(writes, 50, value_bytes=64 << 10))
+
+    start(cluster, "--snapshot-every=16MiB", "--keep-entries=1")
+    write(100)
+    before = wait_until_archived(cluster)
+    memory = [peak_memory(node) for node in cluster]
+    with store_outage():
+        # The backlog of 480 MiB is far above the allowed growth of memory.
+        for _ in range(120):
+            end = time.monotonic() + 1
+            write(4)
+            time.sleep(max(0, end - time.monotonic()))
+        assert cluster.leader().status()["archive_lag_entries"] >= 120 * 4 * 16
+    after = wait_until_archived(cluster)
+    assert (after["archive_first"], after["archive_gaps"]) == (before["archive_first"], 0)
+    for node, peak in zip(cluster, memory, strict=True):
+        assert peak_memory(node) < peak + (100 << 20)
+        cluster.wait_until(
+            lambda node=node: node.metric("raftlog_disk_bytes") < 300 << 20, "the backlog is freed"
+        )
+    cluster.stop()
