@@ -32,7 +32,7 @@ final class Archiver: @unchecked Sendable {
   private static let retryDelayMax = Duration.seconds(5)
   private static let listingIntervalMax = Duration.seconds(600)
 
-  private(set) var status = ArchiveStatus()
+  private var status = ArchiveStatus()
   /// Whether a round or a listing is in progress.
   private var isBusy = false
   /// The start of the latest round or listing, and `Node.appendedBytes` at that time.
@@ -70,6 +70,11 @@ final class Archiver: @unchecked Sendable {
     member.archiveHold.bytesMax = options.unarchivedBytesMax
     caughtUpTime = host.now
     check()
+  }
+
+  func currentStatus(of member: MemberNode) -> ArchiveStatus {
+    updateLag(member)
+    return status
   }
 
   // MARK: Scheduling

@@ -39,7 +39,7 @@ final class MemberNode: @unchecked Sendable {
     storage.damagedFiles = damage.listedFiles
     storage.unrepairedFileCount = damage.unrepaired.count
     if applyScheduler.unreadableIndex > node.applied { storage.isBlockedOnRepair = true }
-    storage.archive = archiver?.status
+    storage.archive = archiver?.currentStatus(of: self)
     return storage
   }
 
