@@ -3,6 +3,8 @@ import LogFormat
 import LogRecovery
 import LogStorage
 import RaftLogTesting
+import RaftNode
+import SimulatedIO
 
 /// Compares an archive with the committed history, which it learns from the nodes' state machines.
 ///
@@ -62,7 +64,8 @@ final class ArchiveOracle: @unchecked Sendable {
     }
   }
 
-  /// Reads all restore points as a restore would. Call this once all entries have been applied.
+  /// Reads the entries of all restore points, and restores the last point of each base. Call
+  /// this once all entries have been applied.
   func checkContents() {
     if let index = unappliedIndex {
       oracle.recordViolation("entry \(index) was archived but never applied")
@@ -70,19 +73,34 @@ final class ArchiveOracle: @unchecked Sendable {
     checking {
       let catalog = try archive.catalog()
       for points in catalog.restorePoints {
-        var next = (catalog.base(for: points.lowerBound)?.previous.index ?? 0) + 1
-        guard next <= points.upperBound else { continue }
-        try archive.read(next...points.upperBound, in: catalog) { entries in
-          for entry in entries {
-            compare(entry, with: committed[next]?.entry)
-            next += 1
-          }
-          return true
+        // A snapshot that directly follows a point extends the run, even without its last entry.
+        var end = points.upperBound + 1
+        while end > points.lowerBound, let base = catalog.base(for: end - 1) {
+          try restore(end - 1, from: base, in: catalog)
+          end = base.last.index
         }
-        if next <= points.upperBound { oracle.recordViolation("the archive lacks entry \(next)") }
+        if end > points.lowerBound { oracle.recordViolation("point \(end - 1) has no base") }
       }
     }
     if restorePoints.count > 1 { oracle.count(.archiveGap) }
+  }
+
+  private func restore(_ index: LogIndex, from base: ArchiveObject, in catalog: ArchiveCatalog)
+    throws
+  {
+    var restore = Restore(from: archive, catalog: catalog)
+    restore.index = index
+    _ = try restore.write(in: SimulatedDisk(), seed: index)
+    var next = base.previous.index + 1
+    guard next <= index else { return }
+    try archive.read(next...index, in: catalog) { entries in
+      for entry in entries {
+        compare(entry, with: committed[next]?.entry)
+        next += 1
+      }
+      return true
+    }
+    if next <= index { oracle.recordViolation("the archive lacks entry \(next)") }
   }
 
   /// Verifies a new object, and returns the indices of its entries.
