@@ -147,6 +147,48 @@ def test_disaster_recovery_drill_from_the_guide(cluster):
     assert guide.commands == []
 
 
+@pytest.mark.extended
+def test_disaster_recovery_drill_with_continuous_archiving(cluster):
+    # Archiving starts later, so its first snapshot needs the records that the log retains.
+    cluster.start()
+    create_group(cluster)
+    write(cluster, "a")
+    cluster.converge()
+    for node in cluster:
+        node.call("RAFT", "SNAPSHOT")
+    cluster.stop()
+    cluster.arguments = ("--archive=archive", "--archive-every=200ms", "--snapshot-entries=10")
+    for node in cluster:
+        node.start()
+    for name in "bcd":
+        write(cluster, name)
+        leader = cluster.leader()
+        leader.kill()
+        write(cluster, name.upper())
+        leader.start()
+    expected = cluster.retry_on_election(lambda: contents(cluster.leader()))
+    cluster.retry_on_election(lambda: cluster.leader().call("FLUSHALL"))
+    cluster.wait_until(
+        lambda: cluster.leader().status().get("archive_lag_entries") == 0, "FLUSHALL is archived"
+    )
+    for node in cluster:
+        node.kill()
+        shutil.rmtree(node.log.path)
+
+    dump = walinspect("dump", "archive", "--key", "none").stdout
+    index = int(re.search(r"entry (\d+):.*\n +FLUSHALL", dump)[1])
+    cluster.arguments = ("--archive=new-archive",)
+    first = cluster[1]
+    restore(first, "--to-index", index - 1)
+    for node in cluster[2], cluster[3]:
+        node.start("--join", first.peer_address, peers=[node])
+        raftlog("members", "add", node.member, "--at", first.client_address)
+    for node in cluster:
+        assert cluster.retry_on_election(lambda node=node: contents(node)) == expected
+    cluster.stop_and_verify()
+    assert "verdict: clean" in walinspect("verify", "new-archive").stdout
+
+
 def test_restore_keeps_streams_ends_sessions_and_stops_at_a_time(cluster):
     node = cluster.start(size=1)[1]
     create_group(cluster)
