@@ -1,8 +1,10 @@
+import LogArchive
 import LogStorage
 import RaftLogTesting
 import RaftNode
 import SimulatedIO
 import Synchronization
+import TestSupport
 import Testing
 
 /// Tests `PersistentStateMachine` with a database in memory that outlives its node.
@@ -128,6 +130,37 @@ import Testing
       #expect(try cluster.perform(5, idempotencyKey: "a") == 5)
       #expect(try cluster.perform(1) == sum)
     }
+  }
+
+  @Test func restoreFillsAnEmptyDatabaseAndRejectsANewerOne() async throws {
+    let database = Database()
+    let old = try makeCluster(database)
+    try await old.run {
+      _ = try await old[1].perform(5)
+      _ = try await old[1].takeSnapshot()
+      for command in [10, 100] { _ = try await old[1].perform(command) }
+    }
+    old.advance(by: .seconds(1))
+    old.kill(1)
+    let scratch = TemporaryDirectory()
+    defer { withExtendedLifetime(scratch) {} }
+    let archive = try Archive(url: scratch.path)
+    var restore = Restore(
+      from: archive, catalog: try archive.backUp(directory: old[diskOf: 1]).catalog)
+    restore.index -= 1
+    restore.address = old.address(of: 1)
+    func restart(_ cluster: Cluster) throws -> Cluster {
+      let disk = SimulatedDisk()
+      _ = try restore.write(in: disk, seed: 9)
+      cluster[diskOf: 1] = disk
+      try cluster.restart(1)
+      return cluster
+    }
+    #expect(try failure(of: restart(old))?.code == .foreignDatabase)
+    let empty = try makeCluster(Database())
+    empty.kill(1)
+    let restored = try restart(empty)
+    #expect(try await restored.run { try await restored[1].perform(1) } == 16)
   }
 
   @Test(arguments: [
