@@ -37,6 +37,9 @@ let tls = Dependency.product(
 func nioForTLS(_ name: String) -> Dependency {
   .product(name: name, package: "swift-nio", condition: .when(traits: ["TLS"]))
 }
+func forS3(_ name: String, in package: String) -> Dependency {
+  .product(name: name, package: package, condition: .when(traits: ["S3"]))
+}
 func collections(_ name: String) -> Dependency {
   .product(name: name, package: "swift-collections")
 }
@@ -76,6 +79,7 @@ let package = Package(
   ],
   traits: [
     .trait(name: "TLS", description: "Supports TLS for peer and client connections."),
+    .trait(name: "S3", description: "Supports archives in S3.", enabledTraits: ["TLS"]),
     .default(enabledTraits: ["TLS"]),
   ],
   dependencies: [
@@ -89,6 +93,8 @@ let package = Package(
     .package(url: "https://github.com/apple/swift-metrics", from: "2.13.0"),
     .package(url: "https://github.com/apple/swift-distributed-tracing", from: "1.7.3"),
     .package(url: "https://github.com/apple/swift-configuration", from: "1.4.0", traits: []),
+    .package(url: "https://github.com/swift-server/async-http-client", from: "1.37.0"),
+    .package(url: "https://github.com/apple/swift-crypto", "3.12.3"..<"5.0.0"),
   ],
   targets: [
     .systemLibrary(
@@ -101,7 +107,9 @@ let package = Package(
     module("Storage/LogIO", "LogBuffers", "CLogPOSIX", system),
     module("Storage/LogRecovery", "LogFormat", "LogIO"),
     module("Storage/LogStorage", "LogRecovery", collections("DequeModule"), logging, lifecycle),
-    module("Storage/LogArchive", "LogStorage"),
+    module(
+      "Storage/LogArchive", "LogStorage", forS3("AsyncHTTPClient", in: "async-http-client"),
+      forS3("Crypto", in: "swift-crypto")),
 
     module("Consensus/Raft", "LogFormat", collections("DequeModule")),
     module("Consensus/RaftNode", "Raft", "LogArchive"),

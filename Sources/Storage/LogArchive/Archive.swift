@@ -25,17 +25,31 @@ public struct Archive: Sendable {
   /// Creates an archive in any store.
   public init(store: any ArchiveStore) { self.store = store }
 
-  /// Creates an archive in the directory that a path or a `file:///` URL names, without accessing it.
+  /// Creates an archive at a path, a `file:///` URL or an `s3://` URL, without accessing it.
+  ///
+  /// S3 requires the `S3` package trait, and takes its settings from the `AWS_` variables.
   ///
   /// - Throws: `ArchiveError` with the code `invalidLocation` for any other URL.
   public init(url: String) throws(ArchiveError) {
+    if url.hasPrefix("s3://") {
+      #if S3
+        self.init(store: try S3ArchiveStore(url: url))
+        return
+      #else
+        throw ArchiveError(
+          .invalidLocation,
+          "this program was built without support for s3:// locations; rebuild it with "
+            + "`swift build -c release --traits S3`, or enable the trait S3 of the dependency")
+      #endif
+    }
     let path = url.hasPrefix("file:///") ? String(url.dropFirst("file://".count)) : url
     let scheme = path.prefix { $0 != ":" && $0 != "/" }
     guard !path.isEmpty, !path.dropFirst(scheme.count).hasPrefix("://") else {
       // The rest of the URL may contain credentials.
       let problem = path.isEmpty ? "is empty" : "starts with \(scheme)://, which is not supported"
       throw ArchiveError(
-        .invalidLocation, "the archive location \(problem); use a directory or a file:/// URL")
+        .invalidLocation,
+        "the archive location \(problem); use a directory, a file:/// URL or an s3:// URL")
     }
     self.init(store: DirectoryArchiveStore(path: path))
   }
@@ -244,9 +258,11 @@ public struct Archive: Sendable {
   /// Opens a snapshot object. Read its blocks inside `decoding`.
   package func snapshot(_ object: ArchiveObject) throws(ArchiveError) -> SnapshotContent {
     try decoding(object) {
-      let content = try SnapshotContent(fileBytes: object.size) { count, offset in
+      var content = try SnapshotContent(fileBytes: object.size) { count, offset in
         try get(object, offset..<offset + count)
       }
+      // Each read from a remote store costs a round trip.
+      if !(store is DirectoryArchiveStore) { content.windowBytes = 8 << 20 }
       guard content.header.group == object.history.group, content.header.position == object.last,
         content.footer.digest == object.checksum
       else { throw FormatError(.inconsistent, "the snapshot does not match its name") }

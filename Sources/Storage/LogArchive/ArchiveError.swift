@@ -4,8 +4,10 @@ public import LogFormat
 public struct ArchiveError: Error, Sendable, CustomStringConvertible {
   /// The kind of failure.
   public enum Code: Hashable, Sendable {
-    /// The URL does not name a supported store.
+    /// The URL or the settings do not name a supported store, or its bucket does not exist.
     case invalidLocation
+    /// The store rejected the credentials, or they lack a permission.
+    case accessDenied
     /// A request to the store failed.
     case unreachable
     /// The archive belongs to another cluster or log, or to several.

@@ -13,6 +13,8 @@ public struct SnapshotContent: Sendable {
   public let fileBytes: Int
   package let footer: SnapshotFooter
   package let read: Read
+  /// The size of the reads of `state`. It must be at least `SnapshotDecoder.blockBytesMax`.
+  package var windowBytes = 1 << 20
   private let decoder: SnapshotDecoder
 
   /// Opens a snapshot file and validates its header and footer.
@@ -49,7 +51,7 @@ public struct SnapshotContent: Sendable {
   }
 
   /// A new reader positioned at the start of the state machine data.
-  public var state: SnapshotStateReader { SnapshotStateReader(read, decoder) }
+  public var state: SnapshotStateReader { SnapshotStateReader(read, decoder, windowBytes) }
 
   /// Reads every block to verify its checksum.
   package func verify() throws {
@@ -62,15 +64,17 @@ public struct SnapshotContent: Sendable {
 ///
 /// Each block's checksum is verified before the block is returned.
 public struct SnapshotStateReader: Sendable {
-  private static let windowBytes = 1 << 20
-
+  private let windowBytes: Int
   private let read: SnapshotContent.Read
   private var decoder: SnapshotDecoder
   /// The buffered file contents, starting at `windowOffset`.
   private var window = Bytes()
   private var windowOffset = 0
 
-  fileprivate init(_ read: @escaping SnapshotContent.Read, _ decoder: SnapshotDecoder) {
+  fileprivate init(
+    _ read: @escaping SnapshotContent.Read, _ decoder: SnapshotDecoder, _ windowBytes: Int
+  ) {
+    self.windowBytes = windowBytes
     self.read = read
     self.decoder = decoder
   }
@@ -84,7 +88,7 @@ public struct SnapshotStateReader: Sendable {
   public mutating func next() throws -> Bytes? {
     if remaining > 0, windowOffset + window.count < decoder.offset + SnapshotDecoder.blockBytesMax {
       windowOffset = decoder.offset
-      window = try read(Self.windowBytes, windowOffset)
+      window = try read(windowBytes, windowOffset)
     }
     // The window is never filled if the snapshot's state is empty, so clamp the offset.
     let rest = window[min(decoder.offset - windowOffset, window.count)..<window.count]

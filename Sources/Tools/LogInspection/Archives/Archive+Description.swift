@@ -77,7 +77,7 @@ extension ExitStatus {
     switch code {
     case .invalidLocation, .invalidTarget: self = .usage
     case .unreachable: self = .ioError
-    case .foreign, .unsupported: self = .refused
+    case .accessDenied, .foreign, .unsupported: self = .refused
     case .empty, .notRestorable: self = .noLog
     case .missing: self = .lost
     case .corrupt: self = .corrupt

@@ -77,7 +77,7 @@ struct ArchiveInspection {
         do throws(ArchiveError) {
           try archive.verify(object)
         } catch {
-          guard error.code != .unreachable else { throw error }
+          guard error.object != nil || error.code == .unsupported else { throw error }
           damaged.insert(object)
           // An object that was listed and no longer exists has been pruned.
           if error.code != .missing { try report(ExitStatus(error.code), error.message, object) }

@@ -15,6 +15,14 @@ struct CommonOptions: ParsableArguments {
     if path.isEmpty {
       throw ValidationError("PATH is empty; specify a log directory or a segment file.")
     }
+    // Messages quote the path.
+    if let scheme = path.firstRange(of: "://"), !path.hasPrefix("file:///"),
+      path[scheme.upperBound...].contains(where: "@:?#".contains)
+    {
+      throw ValidationError(
+        "PATH must be a URL without credentials, a port or a query; use AWS_ACCESS_KEY_ID, "
+          + "AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.")
+    }
   }
 }
 

@@ -17,7 +17,7 @@ struct BackupCommand: ParsableCommand {
 
   @OptionGroup var data: DataOptions
 
-  @Option(help: .init("The archive: a directory or a file:/// URL.", valueName: "url"))
+  @Option(help: .init("The archive: a directory or s3://BUCKET/PREFIX.", valueName: "url"))
   var to: String
 
   @Option(

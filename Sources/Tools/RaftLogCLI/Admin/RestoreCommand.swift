@@ -26,7 +26,7 @@ struct RestoreCommand: ParsableCommand {
       clients cannot write to both clusters.
       """)
 
-  @Option(help: .init("The archive: a directory or a file:/// URL.", valueName: "url"))
+  @Option(help: .init("The archive: a directory or s3://BUCKET/PREFIX.", valueName: "url"))
   var from: String
 
   @OptionGroup var data: DataOptions

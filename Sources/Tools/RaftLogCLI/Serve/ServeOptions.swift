@@ -127,7 +127,7 @@ struct ServeOptions: ParsableArguments {
     help: .init(
       """
       Archive committed entries and snapshots continuously, for `raftlog restore`. Use a directory \
-      that all nodes share, as a path or a file:// URL. (default: no archive)
+      that all nodes share, or s3://BUCKET/PREFIX. (default: no archive)
       """, valueName: "url"))
   var archive: String?
 
