@@ -111,8 +111,10 @@ def test_image_runs_the_programs_as_an_ordinary_user(scratch):
         buildah("copy", container, path, path)
     buildah("commit", container, "localhost/runtime")
     stand_ins = {
-        "apt-get": "true",
+        "apt-get": 'case "$*" in *ca-certificates*) '
+        "install -D /etc/debian_version /etc/ssl/certs/ca-certificates.crt; esac",
         "swift": "test -f Package.swift -a -d Sources -a -d Tests -a ! -e .git -a ! -e Docs && "
+        'echo "$*" | grep -qe "--traits S3" && '
         "mkdir -p .build/release && cp /built/* .build/release",
     }
     for name, script in stand_ins.items():
@@ -126,7 +128,7 @@ def test_image_runs_the_programs_as_an_ordinary_user(scratch):
         "build", *images, "--tag=raftlog", "-f", deployment.DEPLOY / "Containerfile", REPOSITORY
     )
     container = buildah("from", "--pull-never", "raftlog").strip()
-    script = """set -e; id -u; raftlog --version
+    script = """set -e; id -u; raftlog --version; test -s /etc/ssl/certs/ca-certificates.crt
         echo entry | raftlog append --data $RAFTLOG_DATA; walinspect verify $RAFTLOG_DATA"""
     user, version, *_ = buildah("run", container, "sh", "-c", script).splitlines()
     pod = deployment.kubernetes_object("StatefulSet", "raftlog")["spec"]["template"]["spec"]
