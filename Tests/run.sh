@@ -2,17 +2,18 @@
 # Installs what the tests need, builds in release mode, and runs the Swift and integration tests.
 #
 #   Tests/run.sh               the default tier: about five minutes after the build
-#   Tests/run.sh --extended    all tests, with larger workloads
-#   Tests/run.sh --part=K/N    the default tier and every Nth extended test, from the Kth
+#   Tests/run.sh --extended    all tests, with larger workloads; the S3 tests need micromamba
+#   Tests/run.sh --part=K/N    the default tier and every Nth extended test from the Kth, without S3
 #   Tests/run.sh --seed=N      repeats the random choices of an earlier run
 #
 # To run single tests, use `swift test --filter NAME` or Tests/Integration/run.sh.
 set -euo pipefail
 usage() { sed -n '2,/^set/s/^# \{0,1\}//p' "$0"; }
-tier="test"
+tier="test" s3=false
 for argument in "$@"; do
   case $argument in
-    --extended | --part=*) tier=extended ;;
+    --extended) tier=extended s3=true ;;
+    --part=*) tier=extended ;;
     --seed=* | --durations=*) ;;
     -h | --help) usage; exit ;;
     *) echo "unknown option: $argument" >&2; usage >&2; exit 64 ;;
@@ -23,6 +24,8 @@ step() { printf '=== %s (at %d:%02d)\n' "$1" $((SECONDS / 60)) $((SECONDS % 60))
 
 step "setup and build"
 Tests/setup.sh "$tier"
+# Without micromamba, pytest reports the S3 tests as skipped.
+if $s3 && type -P micromamba >/dev/null; then Tests/setup.sh s3; fi
 swift build -c release --build-tests
 
 # If nodes cannot connect at all, fail now instead of after a timeout in every other test.

@@ -7,6 +7,8 @@
 #   Tests/setup.sh extended    also the tools of the extended tier, including a browser
 #   Tests/setup.sh containers  Buildah, a Debian base system, Compose and a Kubernetes API server;
 #                              needs micromamba and takes minutes
+#   Tests/setup.sh s3          MinIO, and a debug build with the S3 trait in .build-s3; needs
+#                              micromamba and takes minutes
 #   Tests/setup.sh measure     what `logbench all` and `logbench cost` need
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -16,8 +18,9 @@ case ${1:-test} in
   test) groups="build python test" ;;
   extended) groups="build python test extended" ;;
   containers) groups="build python test containers" ;;
+  s3) groups="build s3" ;;
   measure) groups="build measure" ;;
-  *) echo "usage: $0 [build | python | test | extended | containers | measure]" >&2; exit 64 ;;
+  *) echo "usage: $0 [build|python|test|extended|containers|s3|measure]" >&2; exit 64 ;;
 esac
 
 missing=()
@@ -52,6 +55,9 @@ for group in $groups; do
     containers)
       has micromamba || { echo "micromamba is not on PATH; install it first" >&2; exit 1; }
       for tool in buildah debootstrap; do has "$tool" || add "$tool"; done ;;
+    s3)
+      has micromamba || { echo "micromamba is not on PATH; install it first" >&2; exit 1; }
+      pkg-config --exists zlib 2>/dev/null || add zlib1g-dev ;;
     measure)
       has redis-server || add redis-server redis
       has valgrind || add valgrind ;;
@@ -92,6 +98,14 @@ if [[ $groups == *containers* ]]; then
     "${as_root[@]}" tar -C "$tools/debian" --exclude='*.deb' -cf "$tools/debian.tar" .
     "${as_root[@]}" rm -rf --one-file-system "$tools/debian"
   fi
+fi
+
+if [[ $groups == *s3* ]]; then
+  [ -d .build/minio ] || micromamba create --quiet --yes --prefix "$PWD/.build/minio" \
+    --channel conda-forge minio-server
+  for program in raftlog walinspect; do
+    swift build --scratch-path .build-s3 --traits S3 -debug-info-format none --product $program
+  done
 fi
 
 venv=.build/venv

@@ -13,7 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.cluster import Cluster, release_ports
+from harness import s3
+from harness.archive import DirectoryStore
+from harness.cluster import HOST, Cluster, release_ports
 from harness.faults import Fault, compile_fault_library
 from harness.log import Log
 from harness.network import NetworkCluster
@@ -55,7 +57,9 @@ def pytest_collection_modifyitems(config, items):
     """Leaves out the extended tests, benchmarks and container tests that were not requested."""
     named = {(config.invocation_params.dir / a.split("::")[0]).resolve() for a in config.args}
     optional = [item for item in items if item.path.resolve() not in named]
-    on_request = ("benchmark", "containers")
+    on_request = ["benchmark", "containers"]
+    if config.option.part:
+        on_request.append("s3")
     omitted = {item for item in optional if any(map(item.get_closest_marker, on_request))}
     if not config.option.extended:
         extended = [item for item in optional if item.get_closest_marker("extended")]
@@ -111,7 +115,7 @@ def session_directory(pytestconfig):
             if (built / program).is_file():
                 shutil.copy(built / program, programs)
         for variable in list(os.environ):
-            if variable.startswith(("RAFTLOG_", "LC_", "XDG_", "NO_COLOR", "COLUMNS")):
+            if variable.startswith(("RAFTLOG_", "AWS_", "LC_", "XDG_", "NO_COLOR", "COLUMNS")):
                 patch.delenv(variable)
         patch.setenv("PATH", f"{programs}:{os.environ['PATH']}:/usr/sbin:/sbin")
         patch.setenv("HOME", str(directory))
@@ -167,6 +171,39 @@ def network(scratch, session_directory, fault_library):
         unavailable("needs root and iproute2 to create network namespaces")
     with NetworkCluster(fault_library, session_directory) as cluster:
         yield cluster
+
+
+@pytest.fixture(scope="session")
+def s3_programs(session_directory):
+    """A directory with copies of MinIO and of the programs that were built with the S3 trait."""
+    programs = session_directory / "s3-bin"
+    programs.mkdir()
+    for program in s3.SERVER, s3.BUILT / "raftlog", s3.BUILT / "walinspect":
+        if not program.is_file():
+            unavailable(f"needs {program}; run `Tests/setup.sh s3`")
+        shutil.copy(program, programs)
+    return programs
+
+
+@pytest.fixture
+def minio(scratch, s3_programs, monkeypatch):
+    """Starts MinIO, and makes the test run programs that support S3 and use that server."""
+    server = s3.MinIO()
+    monkeypatch.setenv("PATH", str(s3_programs), prepend=":")
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3.ACCESS_KEY)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", s3.SECRET_KEY)
+    monkeypatch.setenv("AWS_REGION", s3.REGION)
+    monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://{HOST}:{server.port}")
+    server.start()
+    return server
+
+
+@pytest.fixture(
+    params=["directory", pytest.param("s3", marks=[pytest.mark.extended, pytest.mark.s3])]
+)
+def store(request, scratch):
+    """Runs a test with each kind of archive store. Both have the methods `url` and `outage`."""
+    return request.getfixturevalue("minio") if request.param == "s3" else DirectoryStore()
 
 
 @pytest.fixture

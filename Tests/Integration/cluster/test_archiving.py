@@ -1,32 +1,11 @@
-"""`raftlog serve --archive` with a directory that becomes unavailable."""
+"""`raftlog serve --archive` with a store that becomes unavailable."""
 
-import contextlib
 import time
-from pathlib import Path
 
 import pytest
 
 from harness.cluster import client_addresses
 from harness.process import Exit, process_status, raftlog
-
-ARCHIVE = Path("mount/archive")
-
-
-@contextlib.contextmanager
-def store_outage():
-    """Replaces the link to the archive's parent with a file, so that every request fails."""
-    Path("file").touch()
-    Path("file").replace(ARCHIVE.parent)
-    yield
-    Path("link").symlink_to("volume")
-    Path("link").replace(ARCHIVE.parent)
-
-
-def start(cluster, *arguments):
-    """Starts a cluster whose store is reached through a link that can be replaced atomically."""
-    Path("volume").mkdir()
-    ARCHIVE.parent.symlink_to("volume")
-    return cluster.start("--archive", ARCHIVE.absolute(), *arguments)
 
 
 def wait_until_archived(cluster):
@@ -40,10 +19,16 @@ def wait_until_archived(cluster):
     return cluster.wait_until(status, "the archive has all entries")
 
 
-def test_archive_catches_up_after_an_outage_and_a_failover(cluster):
-    start(cluster, "--archive-every=100ms", "--snapshot-entries=20", "--keep-entries=1")
+def test_archive_catches_up_after_an_outage_and_a_failover(cluster, store):
+    cluster.start(
+        "--archive",
+        store.url("archive"),
+        "--archive-every=100ms",
+        "--snapshot-entries=20",
+        "--keep-entries=1",
+    )
     before = wait_until_archived(cluster)
-    with store_outage():
+    with store.outage():
         cluster.retry_on_election(lambda: cluster.leader().fill(100, keys=10, value_bytes=100))
         cluster.wait_until(lambda: cluster.leader().metric("raftlog_archive_failing"), "a failure")
         cluster.wait_until(lambda: cluster.leader().metric("raftlog_archive_lag_seconds"), "lag")
@@ -61,7 +46,8 @@ def test_archive_catches_up_after_an_outage_and_a_failover(cluster):
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--archive=s3://key:secret@bucket"], "s3://, which is not supported"),
+        (["--archive=s3://key:secret@bucket"], "`swift build -c release --traits S3`"),
+        (["--archive=gs://key:secret@bucket"], "gs://, which is not supported"),
         (["--archive-every=1s"], "archive-every needs an archive"),
         (["--archive=a", "--archive-every=2d"], "from 1 millisecond to 1 day"),
     ],
@@ -73,7 +59,7 @@ def test_invalid_setting_is_a_usage_error(arguments, message):
 
 @pytest.mark.extended
 @pytest.mark.linux
-def test_two_minute_outage_under_load(cluster):
+def test_two_minute_outage_under_load(cluster, store):
     def peak_memory(node):
         return int(process_status(node.process.pid)["VmHWM"].split()[0]) << 10
 
@@ -81,11 +67,11 @@ def test_two_minute_outage_under_load(cluster):
         writes = 16 * megabytes
         cluster.retry_on_election(lambda: cluster.leader().fill(writes, 50, value_bytes=64 << 10))
 
-    start(cluster, "--snapshot-every=16MiB", "--keep-entries=1")
+    cluster.start("--archive", store.url("archive"), "--snapshot-every=16MiB", "--keep-entries=1")
     write(100)
     before = wait_until_archived(cluster)
     memory = [peak_memory(node) for node in cluster]
-    with store_outage():
+    with store.outage():
         # The backlog of 480 MiB is far above the allowed growth of memory.
         for _ in range(120):
             end = time.monotonic() + 1

@@ -1,9 +1,12 @@
 """`raftlog backup` and `raftlog restore` on clusters, including the drill in the backup guide."""
 
+import contextlib
+import itertools
 import re
 import shlex
 import shutil
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
@@ -19,7 +22,7 @@ class Guide:
 
     def __init__(self):
         text = (REPOSITORY / "Docs/Guides/Backup.md").read_text("utf-8")
-        text = re.sub(r"(?s)\n## Continuous archiving.*?(?=\n## )", "", text)
+        text = re.sub(r"(?s)\n## (Continuous archiving|Archives in S3).*?(?=\n## )", "", text)
         blocks = "".join(re.findall(r"(?s)```sh\n(.*?)```", text)).replace("\\\n", "")
         self.commands = [line.strip() for line in blocks.splitlines() if line.strip()]
 
@@ -57,6 +60,7 @@ def contents(node):
         "keys": {key: node.call("GET", key) for key in node.call("KEYS", "user:*")},
         "records": node.call("XRANGE", "events", "-", "+"),
         "groups": node.call("XINFO", "GROUPS", "events"),
+        "consumers": [c[:4] for c in node.call("XINFO", "CONSUMERS", "events", "g")],
         "pending": [
             (r[0], r[1], r[3]) for r in node.call("XPENDING", "events", "g", "-", "+", 9999)
         ],
@@ -77,6 +81,29 @@ def write(cluster, name, count=5):
     cluster.retry_on_election(attempt)
 
 
+@contextlib.contextmanager
+def background_writes(cluster):
+    """Writes through all nodes. Yields the set of the acknowledged keys and record IDs."""
+    acknowledged, done = set(), threading.Event()
+
+    def loop():
+        for n, node in enumerate(itertools.cycle(cluster)):
+            if done.wait(0.005):
+                return
+            if node.try_call("SET", f"user:background:{n}", n):
+                acknowledged.add(f"user:background:{n}")
+            if id := node.try_call("XADD", "events", "*", "background", n):
+                acknowledged.add(id)
+
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(loop)
+        try:
+            yield acknowledged
+        finally:
+            done.set()
+        writer.result()
+
+
 def create_group(cluster):
     command = ("XGROUP", "CREATE", "events", "g", 0, "MKSTREAM")
     cluster.wait_until(
@@ -93,10 +120,10 @@ def wait_for_commit_hint(node):
     return applied
 
 
-def restore(node, *arguments, data="restored"):
+def restore(node, *arguments, data="restored", archive="archive"):
     node.log = Log(Path(data).absolute())
     address = ["--id", node.id, "--address", node.peer_address]
-    raftlog("restore", "--from", "archive", "--data", node.log, *address, *arguments)
+    raftlog("restore", "--from", archive, "--data", node.log, *address, *arguments)
     node.start(peers=[node])
     node.cluster.wait_until_ready()
 
@@ -148,7 +175,8 @@ def test_disaster_recovery_drill_from_the_guide(cluster):
 
 
 @pytest.mark.extended
-def test_disaster_recovery_drill_with_continuous_archiving(cluster):
+def test_disaster_recovery_drill_with_continuous_archiving(cluster, store):
+    archive, new_archive = store.url("archive"), store.url("new-archive")
     # Archiving starts later, so its first snapshot needs the records that the log retains.
     cluster.start()
     create_group(cluster)
@@ -157,36 +185,50 @@ def test_disaster_recovery_drill_with_continuous_archiving(cluster):
     for node in cluster:
         node.call("RAFT", "SNAPSHOT")
     cluster.stop()
-    cluster.arguments = ("--archive=archive", "--archive-every=200ms", "--snapshot-entries=10")
+    cluster.arguments = ("--archive", archive, "--archive-every=200ms", "--snapshot-entries=10")
     for node in cluster:
         node.start()
-    for name in "bcd":
-        write(cluster, name)
-        leader = cluster.leader()
-        leader.kill()
-        write(cluster, name.upper())
-        leader.start()
+    with background_writes(cluster) as acknowledged:
+        for name in "bcd":
+            write(cluster, name)
+            leader = cluster.leader()
+            leader.kill()
+            write(cluster, name.upper())
+            leader.start()
+    # A write whose reply was lost can still be in flight until the logs agree.
+    cluster.converge()
     expected = cluster.retry_on_election(lambda: contents(cluster.leader()))
+    assert acknowledged and acknowledged <= {*expected["keys"], *dict(expected["records"])}
+    assert expected["pending"]
     cluster.retry_on_election(lambda: cluster.leader().call("FLUSHALL"))
+    flushed = cluster.converge()
     cluster.wait_until(
-        lambda: cluster.leader().status().get("archive_lag_entries") == 0, "FLUSHALL is archived"
+        lambda: (cluster.leader().metric("raftlog_archive_index") or 0) >= flushed,
+        "FLUSHALL is archived",
     )
     for node in cluster:
         node.kill()
         shutil.rmtree(node.log.path)
 
-    dump = walinspect("dump", "archive", "--key", "none").stdout
+    dump = walinspect("dump", archive, "--key", "none").stdout
     index = int(re.search(r"entry (\d+):.*\n +FLUSHALL", dump)[1])
-    cluster.arguments = ("--archive=new-archive",)
+    cluster.arguments = ("--archive", new_archive)
     first = cluster[1]
-    restore(first, "--to-index", index - 1)
+    restore(first, "--to-index", index - 1, archive=archive)
     for node in cluster[2], cluster[3]:
         node.start("--join", first.peer_address, peers=[node])
         raftlog("members", "add", node.member, "--at", first.client_address)
     for node in cluster:
         assert cluster.retry_on_election(lambda node=node: contents(node)) == expected
+    cluster.wait_until(
+        lambda: (cluster.leader().metric("raftlog_archive_index") or 0) >= index, "a new archive"
+    )
+    # The added nodes are voters and have the data.
+    first.kill()
+    assert cluster.retry_on_election(lambda: contents(cluster.leader())) == expected
+    first.start(peers=[first])
     cluster.stop_and_verify()
-    assert "verdict: clean" in walinspect("verify", "new-archive").stdout
+    assert "verdict: clean" in walinspect("verify", new_archive).stdout
 
 
 def test_restore_keeps_streams_ends_sessions_and_stops_at_a_time(cluster):
