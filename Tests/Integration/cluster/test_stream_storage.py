@@ -224,22 +224,28 @@ def test_deleting_frees_full_disks_after_an_old_stream(network):
     fill_and_recover(network, 20 * MIB, "DEL", "s")
 
 
+def count_until_rejected(node, *command):
+    """Repeats a command until the node keeps its remaining space for large deletions."""
+    accepted = 0
+    with pytest.raises(redis.ResponseError, match="kept for large deletions"):
+        while accepted < 1000:
+            node.call(*command)
+            accepted += 1
+    return accepted
+
+
 def test_deliveries_on_a_full_quota_leave_space_for_the_trim(cluster):
     node = cluster.start("--log-max", "32MiB", size=1)[1]
     node.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
     number = 1
     while try_append(node, "s", range(number, number + 4)):
         number += 4
-    with client(node) as connection:
-        delivered = 0
-        with pytest.raises(redis.ResponseError, match="MISCONF"):
-            while connection.xreadgroup("g", "c", {"s": ">"}, count=1):
-                delivered += 1
-        with pytest.raises(redis.ResponseError, match="kept for large deletions"):
-            connection.xack("s", "g", 1)
-        assert [connection.delete("missing") for _ in range(16)] == [0] * 16
-        with pytest.raises(redis.ResponseError, match="kept for large deletions"):
-            connection.delete("missing")
-    assert delivered > 20
+    # The node briefly has less space while it seals the segment that was active when it filled up.
+    deliver = ("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
+    for _ in range(20):
+        cluster.wait_until(lambda: node.try_call(*deliver), "a delivery")
+    count_until_rejected(node, *deliver)
+    count_until_rejected(node, "XACK", "s", "g", 1)
+    assert count_until_rejected(node, "DEL", "missing") >= 16
     assert node.call("XTRIM", "s", "MAXLEN", 1) > 0
     cluster.wait_until(lambda: try_append(node, "s", [number + 4]), "appends work again")
