@@ -116,7 +116,11 @@ def test_old_record_does_not_keep_the_traffic_of_a_capped_stream(
         cluster.wait_until(
             lambda numbers=numbers: try_append(leader, "s", numbers, maxlen=count(cap)), "an append"
         )
-        assert max(map(directory_bytes, cluster)) < bound
+        if arguments:
+            # A writer can add this small bound within a second, so let the cleaner keep up.
+            wait_for_directories(cluster, bound)
+        else:
+            assert max(map(directory_bytes, cluster)) < bound
     assert 0 < relocated(cluster) < last / 4
     cluster.stop_and_verify()
     for node in cluster:

@@ -24,6 +24,13 @@ final class LogCleaner: @unchecked Sendable {
   private var ownEntries: ClosedRange<LogIndex>?
   /// The number of consecutive steps that failed because of their records.
   private var failureCount = 0
+  /// The end of the newest complete segment at the last check.
+  private var checkedIndex: LogIndex = 0
+  /// The number of checks since a segment was last completed, up to `quietChecksMax`.
+  private var quietChecks = quietChecksMax
+
+  /// The delay after a new segment is the policy's interval, halved this many times.
+  private static let quietChecksMax = 4
 
   /// The most that an entry's frame, padding and sync marker add to its size on disk.
   private static let entryOverheadBytes = 3 * Layout.page
@@ -47,7 +54,15 @@ final class LogCleaner: @unchecked Sendable {
 
   private func checkLater() {
     guard let node, node.outcome == nil else { return }
-    host.execute(at: host.now + policy.interval * (1 << min(failureCount, 4))) { [self] in check() }
+    // A fast writer can fill a small quota within one interval, so check sooner while the log grows.
+    let last = node.preparedRuntime.logSpace?.segments.last?.lastIndex ?? 0
+    let hasGrown = exchange(&checkedIndex, with: last) < last
+    quietChecks = hasGrown ? 0 : min(quietChecks + 1, Self.quietChecksMax)
+    let delay =
+      failureCount > 0
+      ? policy.interval * (1 << min(failureCount, 4))
+      : policy.interval / (1 << (Self.quietChecksMax - quietChecks))
+    host.execute(at: host.now + delay) { [self] in check() }
   }
 
   /// Selects records to relocate, if that is worthwhile.
