@@ -12,10 +12,14 @@ package struct RuntimeExplorer {
   private let clusterSeed: UInt64
 
   /// Prepares a run with `steps` actions before the liveness phase. The seed selects the kind of
-  /// the clients, unless `clientKind` is set.
-  package init(seed: UInt64, steps: Int = defaultSteps, clientKind: RuntimePlan.ClientKind? = nil) {
+  /// the clients, unless `clientKind` is set. Runs with an odd seed archive their log.
+  package init(
+    seed: UInt64, steps: Int = defaultSteps, clientKind: RuntimePlan.ClientKind? = nil,
+    alwaysArchives: Bool = false
+  ) {
     var random = SplitMix64(seed: seed)
-    plan = RuntimePlan(&random, clientKind: clientKind, archives: !seed.isMultiple(of: 2))
+    plan = RuntimePlan(
+      &random, clientKind: clientKind, archives: alwaysArchives || !seed.isMultiple(of: 2))
     clusterSeed = random.next()
     var time = Duration.zero
     actions = (0..<steps).map { [plan] _ in

@@ -25,6 +25,9 @@ struct RuntimeCommand: ParsableCommand {
   @Option(help: "The kind of clients in all runs. By default, the seed selects it.")
   var clients: RuntimePlan.ClientKind?
 
+  @Flag(help: "Archive to a faulty store in all runs. By default, runs with an odd seed do.")
+  var archive = false
+
   @Option(help: "The number of worker threads.")
   var threads = 2
 
@@ -55,7 +58,8 @@ struct RuntimeCommand: ParsableCommand {
     let start = ContinuousClock.now
     let search = try SeedSearch.run(seedOptions.range(defaultLast: 1000), threads: threads) {
       seed in
-      let explorer = RuntimeExplorer(seed: seed, steps: steps, clientKind: clients)
+      let explorer = RuntimeExplorer(
+        seed: seed, steps: steps, clientKind: clients, alwaysArchives: archive)
       let result = explorer.run(trace: trace ? { print($0) } : nil)
       totals.withLock { $0.merge(result.counts, uniquingKeysWith: +) }
       if let violation = result.violation { printFailure(violation, seed: seed, explorer) }
