@@ -1,5 +1,6 @@
 """`raftlog serve --archive` with a store that becomes unavailable."""
 
+import json
 import time
 
 import pytest
@@ -34,6 +35,8 @@ def test_archive_catches_up_after_an_outage_and_a_failover(cluster, store):
         cluster.wait_until(lambda: cluster.leader().metric("raftlog_archive_lag_seconds"), "lag")
         table = raftlog("status", "--at", client_addresses(cluster), status=None).stdout
         assert "cannot archive: " in table
+        archive = json.loads(cluster.leader().get("/status")[1])["archive"]
+        assert archive["error"] and archive["lagEntries"] >= 100
         old = cluster.leader()
         old.kill()
     after = wait_until_archived(cluster)

@@ -90,6 +90,16 @@ package struct NodeMonitor: Sendable {
       json.field("last", file.lastIndex)
       json.field("fault", file.fault)
     }
+    if let archive = storage.archive {
+      json.object("archive") { json in
+        json.field("first", archive.restorePoints?.lowerBound)
+        json.field("last", archive.restorePoints?.upperBound)
+        json.field("gaps", archive.gapCount)
+        json.field("lagEntries", archive.lagEntries)
+        json.field("lagSeconds", Int(archive.lag.components.seconds))
+        json.field("error", archive.error)
+      }
+    }
     await streams.report().write(to: &json)
     let writes = metrics.timerBuckets("raftlog.write")
     json.field("writeSeconds", writes?.bounds ?? [], places: 5)

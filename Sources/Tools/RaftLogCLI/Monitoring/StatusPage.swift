@@ -79,6 +79,7 @@ enum StatusPage {
     <section id="consuming" hidden><h2>Consumer groups</h2><div class="scroll list"><table>
     <thead><tr><th>Stream</th><th>Group</th><th>Consumers</th><th>Pending</th><th>Lag (records)</th></tr></thead>
     <tbody id="groups"></tbody></table></div><div class="muted" id="omitted"></div></section>
+    <section id="archive" hidden><h2>Archive</h2><div id="points"></div><div class="muted" id="backlog"></div><div class="unrepairable" id="failure" role="alert"></div></section>
     <section><h2>Segments</h2><div id="segments"></div><div class="muted" id="size"></div></section>
     </main>
     <script>
@@ -159,6 +160,16 @@ enum StatusPage {
         ? "The " + s.consumerGroups.length + " of " + number(s.consumerGroupCount) + " groups with the most unacknowledged records are shown" : "";
     }
 
+    function renderArchive({ archive: a, role }) {
+      $("archive").hidden = !a;
+      if (!a) return;
+      $("points").textContent = role !== "leader" ? "The leader shows the restore points and the lag"
+        : a.last == null ? "No known restore point"
+        : "Restorable from " + number(a.first) + " to " + number(a.last) + (a.gaps ? ", after " + count(a.gaps, "gap") : "");
+      $("backlog").textContent = role === "leader" ? "Lag: " + number(a.lagEntries) + (a.lagEntries === 1 ? " entry, " : " entries, ") + number(a.lagSeconds) + " s" : "";
+      $("failure").textContent = a.error ?? "";
+    }
+
     function fileRow(file) {
       const entries = file.first == null ? "–" : number(file.first) + (file.last == null ? " onward" : " to " + number(file.last));
       return Object.assign(textRow([file.file, file.state, entries, file.fault]), { className: file.state });
@@ -177,6 +188,7 @@ enum StatusPage {
       $("damage").hidden = !s.damagedFiles.length;
       $("files").replaceChildren(...s.damagedFiles.map(fileRow));
       renderStreams(s);
+      renderArchive(s);
       const rate = previous ? Math.max(0, s.commit - previous.commit) / ((now - previousTime) / 1000) : 0;
       $("rate").textContent = previous ? number(rate) : "–";
       draw("rates", rate);
