@@ -1,3 +1,4 @@
+import Dispatch
 import LogBuffers
 import RaftLog
 import TestSupport
@@ -19,18 +20,17 @@ import Testing
       try await log.saveSnapshot("state", through: 2)
 
       let archive = try Archive(url: location)
-      let backup = try archive.backUp(dataDirectory: dataDirectory)
+      let backup = try await archive.backUp(dataDirectory: dataDirectory)
 
       // Read entries by index, even after the log's retention has dropped them.
-      let catalog = try archive.catalog()
-      try archive.read(1...backup.lastIndex, in: catalog) { entries in
-        payloads += entries.filter { $0.kind == .data }.map(\.payload)
-        return true
+      let catalog = try await archive.catalog()
+      for try await entry in archive.entries(1...backup.lastIndex, in: catalog) {
+        if entry.kind == .data { payloads.append(entry.payload) }
       }
 
       var restore = Restore(from: archive, catalog: catalog)
       restore.index = backup.lastIndex - 1
-      try restore.run(dataDirectory: newDirectory)
+      try await restore.run(dataDirectory: newDirectory)
     }
     #expect(payloads == written)
     try await SegmentedLog.withLog(at: newDirectory) { log in
@@ -38,6 +38,48 @@ import Testing
       let restored = try log.read(from: 1).map(\.payload)
       #expect(state == "state" && log.snapshotIndex == 2 && restored == written.dropLast())
     }
+  }
+
+  /// Backs up a log whose 12 MiB take several objects.
+  private func backUpLargeLog() async throws -> (Archive, ArchiveCatalog) {
+    try await SegmentedLog.withLog(at: dataDirectory) { log in
+      for byte in UInt8(1)...96 {
+        try await log.append(Bytes([UInt8](repeating: byte, count: 128 << 10)))
+      }
+    }
+    let archive = try Archive(url: location)
+    return (archive, try await archive.backUp(dataDirectory: dataDirectory).catalog)
+  }
+
+  @Test func entriesSpanObjectsAndEndWithAnErrorAfterTheArchive() async throws {
+    let (archive, catalog) = try await backUpLargeLog()
+    #expect(catalog.objects.count { $0.kind == .entries } >= 3)
+    var bytes: [UInt8] = []
+    let error = await #expect(throws: ArchiveError.self) {
+      for try await entry in archive.entries(8...97, in: catalog) { bytes.append(entry.payload[9]) }
+    }
+    #expect(bytes == Array(8...96) && error?.code == .missing)
+  }
+
+  @Test func cancelledRestoreLeavesNoLogAndCanBeRepeated() async throws {
+    let (archive, catalog) = try await backUpLargeLog()
+    let (restore, path) = (Restore(from: archive, catalog: catalog), newDirectory)
+    let (started, didStart) = AsyncStream<Void>.makeStream()
+    let wasCancelled = DispatchSemaphore(value: 0)
+    let task = Task {
+      try await restore.run(dataDirectory: path) { _ in
+        didStart.yield()
+        wasCancelled.wait()
+        wasCancelled.signal()
+      }
+    }
+    for await _ in started { break }
+    task.cancel()
+    wasCancelled.signal()
+    await #expect(throws: CancellationError.self) { try await task.value }
+    await #expect(throws: LogError.self) { try await SegmentedLog.withLog(at: path) { _ in } }
+    try await restore.run(dataDirectory: path)
+    #expect(try await SegmentedLog.withLog(at: path) { $0.durableIndex } == 96)
   }
 
   private static let history = ArchiveHistory(group: UID(high: 1, low: 2))
@@ -50,6 +92,14 @@ import Testing
     }
     let name = "\(Self.history)/\(kind)-\(padded(previous))-\(padded(last))-0-1-\(time)-00000000"
     return try #require(ArchiveObject(name: name, size: 0))
+  }
+
+  @Test(arguments: [
+    "start-00000000000000000009-00000000000000000009-1-1-1-00000000",
+    "entries-00000000000000000001-00000000000000000002-0-4611686018427387903-1-00000000",
+  ])
+  func implausibleNameIsIgnored(name: String) {
+    #expect(ArchiveObject(name: "\(Self.history)/\(name)", size: 0) == nil)
   }
 
   @Test func restorePointNeedsTheRetainedRange() throws {

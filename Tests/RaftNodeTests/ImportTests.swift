@@ -5,7 +5,8 @@ import Testing
 /// Keeps `Node` deterministic, so that the simulator can run the same code as production.
 @Suite struct ImportTests {
   private static let allowed: Set<Substring> = [
-    "LogBuffers", "DequeModule", "LogFormat", "LogStorage", "Raft", "LogRecovery", "LogIO",
+    "LogArchive", "LogBuffers", "DequeModule", "LogFormat", "LogStorage", "Raft", "LogRecovery",
+    "LogIO",
   ]
 
   @Test func nodeUsesOnlyAllowedImportsAndNoConcurrency() throws {

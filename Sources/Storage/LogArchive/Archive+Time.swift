@@ -1,25 +1,34 @@
-public import LogFormat
+package import LogFormat
+
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
 
 extension Archive {
+  /// The wall clock in milliseconds since the Unix epoch.
+  package static var now: UInt64 { UInt64(max(Date().timeIntervalSince1970, 0) * 1000) }
+
+  /// Formats a Unix time as in RFC 3339, or as a number if its year has more than four digits.
+  package static func format(time milliseconds: UInt64) -> String {
+    guard milliseconds < 253_402_300_800_000 else { return "\(milliseconds) ms after the epoch" }
+    // Format the fraction separately, because a `Date` cannot represent it exactly.
+    let seconds = Date(timeIntervalSince1970: Double(milliseconds / 1000)).ISO8601Format()
+    return "\(seconds.dropLast()).\(String(1000 + milliseconds % 1000).dropFirst())Z"
+  }
+
   /// Returns the index of the last archived entry that was written at or before `time`.
-  ///
-  /// Without `timestamp`, the result is the last entry that had been archived by then, so its
-  /// resolution is the interval between uploads.
-  ///
-  /// - Parameters:
-  ///   - time: Milliseconds since the Unix epoch.
-  ///   - catalog: The catalog of the history to search.
-  ///   - timestamp: Returns the time that an entry records, or `nil` if it records none. The search
-  ///     ends before the first entry with a later time.
-  /// - Throws: `ArchiveError` with the code `notRestorable` if the archive does not cover `time`.
-  public func index(
+  package func index(
     at time: UInt64, in catalog: ArchiveCatalog, timestamp: ((Entry) -> UInt64?)? = nil
   ) throws -> LogIndex {
     func failure(_ reason: String, near index: LogIndex) -> ArchiveError {
       catalog.failure(.notRestorable, "cannot restore to that time: \(reason)", near: index)
     }
-    guard catalog.objects.contains(where: { $0.time >= time }) else {
-      throw failure("nothing has been archived since then", near: .max)
+    let times = catalog.objects.lazy.map(\.time)
+    let (oldest, newest) = (times.min() ?? 0, times.max() ?? 0)
+    guard newest >= time else {
+      throw failure("the last upload was at \(Self.format(time: newest))", near: .max)
     }
     var found = catalog.objects.last { $0.time <= time }?.last.index
     var isAfterGap = false
@@ -48,7 +57,9 @@ extension Archive {
       }
       if !isPast, next <= catalog.lastIndex { isAfterGap = true }
     }
-    guard let index = found else { throw failure("the archive starts later", near: 0) }
+    guard let index = found else {
+      throw failure("the oldest object is from \(Self.format(time: oldest))", near: 0)
+    }
     guard !isAfterGap else {
       throw failure("the entries directly after \(index) are not archived", near: index)
     }

@@ -1,11 +1,12 @@
 import LogBuffers
-public import LogFormat
+package import LogFormat
 import LogIO
 package import LogRecovery
 
 /// The backups of one cluster or standalone log: snapshots and committed entries in a store.
 ///
-/// All methods block the calling thread. See `Docs/Internals/Archive.md` for the format.
+/// The operations run outside Swift's cooperative thread pool. If their task is cancelled, they throw
+/// `CancellationError` after the current request. See `Docs/Internals/Archive.md` for the format.
 ///
 /// Invariants:
 /// - Objects are immutable, and overlapping objects of a history contain the same entries. Writers
@@ -43,10 +44,13 @@ public struct Archive: Sendable {
       #endif
     }
     let path = url.hasPrefix("file:///") ? String(url.dropFirst("file://".count)) : url
+    // A mistyped URL or an scp location must not silently become a local directory.
     let scheme = path.prefix { $0 != ":" && $0 != "/" }
-    guard !path.isEmpty, !path.dropFirst(scheme.count).hasPrefix("://") else {
+    guard !path.isEmpty, !path.dropFirst(scheme.count).hasPrefix(":") else {
       // The rest of the URL may contain credentials.
-      let problem = path.isEmpty ? "is empty" : "starts with \(scheme)://, which is not supported"
+      let slashes = path.dropFirst(scheme.count + 1).prefix { $0 == "/" }
+      let problem =
+        path.isEmpty ? "is empty" : "starts with \(scheme):\(slashes), which is not supported"
       throw ArchiveError(
         .invalidLocation,
         "the archive location \(problem); use a directory, a file:/// URL or an s3:// URL")
@@ -57,20 +61,20 @@ public struct Archive: Sendable {
   // MARK: Listing
 
   /// Returns the catalog of every history in the archive, ordered by history.
-  public func catalogs() throws(ArchiveError) -> [ArchiveCatalog] {
+  package func catalogs() throws(ArchiveError) -> [ArchiveCatalog] {
     let objects = try request(store.list).compactMap { ArchiveObject(name: $0, size: $1) }
     return Dictionary(grouping: objects, by: \.history).map(ArchiveCatalog.init)
       .sorted { $0.history < $1.history }
   }
 
   /// Returns the catalog of a history, which by default is the newest one.
-  ///
-  /// - Throws: `ArchiveError` with the code `empty` if there are no objects, or `foreign` if the
-  ///   history does not exist or the default is ambiguous.
-  public func catalog(_ history: ArchiveHistory? = nil) throws(ArchiveError) -> ArchiveCatalog {
+  package func catalog(_ history: ArchiveHistory? = nil) throws(ArchiveError) -> ArchiveCatalog {
     let all = try catalogs()
     guard let newest = all.last else {
-      throw ArchiveError(.empty, "\(store.location) contains no archive; check the location")
+      throw ArchiveError(
+        .empty,
+        "\(store.location) contains no archive; use exactly the location that the backups were "
+          + "written to, without the subdirectory of a history")
     }
     if history == nil, all[0].history.group == newest.history.group { return newest }
     if let catalog = all.first(where: { $0.history == history }) { return catalog }
@@ -94,6 +98,11 @@ public struct Archive: Sendable {
       .foreign,
       "\(store.location) is the archive of another cluster or log (\(other.history.group), not "
         + "\(group)); use a new location, as is also required after a restore")
+  }
+
+  /// Returns whether the store has `object`.
+  package func contains(_ object: ArchiveObject) throws(ArchiveError) -> Bool {
+    try request { try store.get(object.name, range: 0..<0) } != nil
   }
 
   // MARK: Writing
@@ -188,19 +197,26 @@ public struct Archive: Sendable {
   }
 
   /// Deletes the objects that no restore point at or after `time` needs, and updates `catalog`.
-  ///
-  /// - Parameters:
-  ///   - catalog: The catalog of the history to prune.
-  ///   - time: Milliseconds since the Unix epoch.
-  public func prune(_ catalog: inout ArchiveCatalog, before time: UInt64) throws(ArchiveError) {
+  package func prune(_ catalog: inout ArchiveCatalog, before time: UInt64) throws(ArchiveError) {
     try prune(catalog.prunable(before: time), from: &catalog, before: time)
   }
 
   /// Deletes a prefix of `ArchiveCatalog.prunable(before:)`, and the remains of interrupted puts.
+  ///
+  /// Nothing is deleted if that would replace a base with one that fails verification.
   package func prune(
     _ objects: [ArchiveObject], from catalog: inout ArchiveCatalog, before time: UInt64
   ) throws(ArchiveError) {
-    guard !objects.isEmpty else { return }
+    if objects.contains(where: { $0.kind != .entries }),
+      let base = catalog.oldestNeededBase(at: time)
+    {
+      do {
+        try verify(base)
+      } catch  where error.code == .corrupt {
+        throw ArchiveError(
+          .corrupt, "cannot prune, because \(error); delete that file", object: base)
+      }
+    }
     var attempted: Set<ArchiveObject> = []
     defer { catalog.remove(attempted) }
     for object in objects {
@@ -220,32 +236,42 @@ public struct Archive: Sendable {
 
   // MARK: Reading
 
-  /// Reads and verifies archived entries in order, holding one object in memory at a time.
-  ///
-  /// - Parameters:
-  ///   - range: The indices to read.
-  ///   - catalog: The catalog of the history to read.
-  ///   - visit: Called with consecutive entries. Return `false` to stop.
-  /// - Throws: `ArchiveError` with the code `missing` or `corrupt` at the first entry of which the
-  ///   archive has no intact copy, or any error that `visit` throws.
-  public func read(
-    _ range: ClosedRange<LogIndex>, in catalog: ArchiveCatalog, _ visit: ([Entry]) throws -> Bool
-  ) throws {
-    var next = range.lowerBound
-    while next <= range.upperBound {
-      let (object, batches) = try batches(containing: next, in: catalog)
-      for batch in batches where batch.header.lastIndex >= next && next <= range.upperBound {
-        let entries = try decoding(object) { try batch.entries(in: next...range.upperBound) }
-        guard try visit(entries) else { return }
-        next = batch.header.lastIndex + 1
-      }
+  /// A position in a range of entries, with the unread batches of the current object.
+  struct Cursor {
+    let catalog: ArchiveCatalog
+    let last: LogIndex
+    var next: LogIndex
+    var loaded: (object: ArchiveObject, batches: ArraySlice<Batch>)?
+
+    init(_ range: ClosedRange<LogIndex>, in catalog: ArchiveCatalog) {
+      (self.catalog, next, last) = (catalog, range.lowerBound, range.upperBound)
     }
   }
 
+  /// Returns the verified entries of the next batch, or `nil` at the end of the range.
+  func nextBatch(_ cursor: inout Cursor) throws(ArchiveError) -> [Entry]? {
+    guard cursor.next <= cursor.last else { return nil }
+    let range = cursor.next...cursor.last
+    if cursor.loaded?.batches.isEmpty != false {
+      cursor.loaded = nil
+      let (object, batches) = try batches(containing: cursor.next, in: cursor.catalog)
+      cursor.loaded = (object, batches.drop { $0.header.lastIndex < range.lowerBound })
+    }
+    let batch = cursor.loaded!.batches.removeFirst()
+    cursor.next = batch.header.lastIndex + 1
+    return try decoding(cursor.loaded!.object) { try batch.entries(in: range) }
+  }
+
+  /// Passes the entries in `range` to `visit`, one batch at a time, until it returns `false`.
+  package func read(
+    _ range: ClosedRange<LogIndex>, in catalog: ArchiveCatalog, _ visit: ([Entry]) throws -> Bool
+  ) throws {
+    var cursor = Cursor(range, in: catalog)
+    while let entries = try nextBatch(&cursor), try visit(entries) {}
+  }
+
   /// Reads an object completely and verifies every checksum in it.
-  ///
-  /// - Throws: `ArchiveError` if the object is missing, corrupt or cannot be read.
-  public func verify(_ object: ArchiveObject) throws(ArchiveError) {
+  package func verify(_ object: ArchiveObject) throws(ArchiveError) {
     try decoding(object) {
       switch object.kind {
       case .entries: for batch in try batches(of: object) { try batch.verify() }
@@ -262,7 +288,7 @@ public struct Archive: Sendable {
         try get(object, offset..<offset + count)
       }
       // Each read from a remote store costs a round trip.
-      if !(store is DirectoryArchiveStore) { content.windowBytes = 8 << 20 }
+      content.windowBytes = 8 << 20
       guard content.header.group == object.history.group, content.header.position == object.last,
         content.footer.digest == object.checksum
       else { throw FormatError(.inconsistent, "the snapshot does not match its name") }

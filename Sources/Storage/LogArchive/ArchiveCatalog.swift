@@ -72,6 +72,21 @@ public struct ArchiveCatalog: Sendable {
     entries.subtracting(RangeSet(0..<index)).ranges.map { ClosedRange($0) }
   }
 
+  /// Returns why `index`, which must not be a restore point, cannot be restored.
+  package func obstacle(to index: LogIndex) -> (code: ArchiveError.Code, reason: String) {
+    guard index <= lastIndex else {
+      return (.notRestorable, "the archive ends at index \(lastIndex)")
+    }
+    let bases = objects.filter { $0.kind != .entries }
+    guard let base = bases.last(where: { $0.last.index <= index }) else {
+      return (
+        bases.isEmpty ? .missing : .notRestorable, "the archive has no snapshot at or before it"
+      )
+    }
+    let gap = missingEntries(in: base.indices.lowerBound..<index + 1)[0]
+    return (.missing, "the archive is missing \(RangeFormat.entries(ClosedRange(gap)))")
+  }
+
   /// Returns an error that names the restore point nearest to `index`.
   package func failure(_ code: ArchiveError.Code, _ message: String, near index: LogIndex)
     -> ArchiveError
@@ -86,13 +101,16 @@ public struct ArchiveCatalog: Sendable {
   /// Returns the objects that no restore point at or after `time` needs, in the order in which they
   /// must be deleted. Duplicates are kept, because two pruners could each delete the other's copy.
   package func prunable(before time: UInt64) -> [ArchiveObject] {
-    guard let base = objects.last(where: { $0.time <= time && points(from: $0) != nil }) else {
-      return []
-    }
+    guard let base = oldestNeededBase(at: time) else { return [] }
     let bases = objects.filter { $0.kind != .entries }
     let unneeded = bases.filter { $0.last.index >= base.last.index }.map(\.previous.index).min()!
     return bases.filter { $0.last.index < base.last.index }
       + objects.filter { $0.kind == .entries && $0.last.index <= unneeded }
+  }
+
+  /// Returns the base that pruning keeps for the restore points at `time`.
+  package func oldestNeededBase(at time: UInt64) -> ArchiveObject? {
+    objects.last { $0.time <= time && points(from: $0) != nil }
   }
 
   /// Returns the objects that contain the entry at `index`.

@@ -45,6 +45,9 @@ public struct ArchiveObject: Hashable, Sendable {
 }
 
 extension ArchiveObject {
+  /// A restored cluster starts above every archived term, and needs terms for its elections.
+  private static let termMax: Term = 1 << 48
+
   /// Parses a name. Returns `nil` unless it is the canonical name of a valid object.
   package init?(name: String, size: Int) {
     let parts = name.utf8.split(separator: UInt8(ascii: "/"))
@@ -56,9 +59,12 @@ extension ArchiveObject {
       let checksum = UInt32(fields[6], radix: 16)
     else { return nil }
     let numbers = fields[1...5].compactMap { UInt64($0) }.filter { $0 < Layout.indexMax }
-    guard numbers.count == 5, numbers[0] + (kind == .entries ? 1 : 0) <= numbers[1] else {
-      return nil
-    }
+    guard numbers.count == 5, numbers[0] + (kind == .entries ? 1 : 0) <= numbers[1],
+      max(numbers[2], numbers[3]) <= Self.termMax
+    else { return nil }
+    // A start has no contents that could be verified, and a cluster always starts at index 0.
+    guard kind != .start || numbers[0] == numbers[1] && (!history.isCluster || numbers[1] == 0)
+    else { return nil }
     self.init(
       history: history, kind: kind, previous: LogPosition(term: numbers[2], index: numbers[0]),
       last: LogPosition(term: numbers[3], index: numbers[1]), time: numbers[4], checksum: checksum,

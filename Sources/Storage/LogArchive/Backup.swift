@@ -4,12 +4,6 @@ package import LogIO
 import LogRecovery
 import LogStorage
 
-#if canImport(FoundationEssentials)
-  import FoundationEssentials
-#else
-  import Foundation
-#endif
-
 /// The result of `Archive.backUp(dataDirectory:progress:)`.
 public struct Backup: Sendable {
   /// The contents of the archive after the backup.
@@ -30,22 +24,8 @@ public struct Backup: Sendable {
 extension Archive {
   private static let backupAttemptsMax = 5
 
-  /// The wall clock in milliseconds since the Unix epoch.
-  package static var now: UInt64 { UInt64(max(Date().timeIntervalSince1970, 0) * 1000) }
-
-  /// Copies the newest snapshot and the committed entries of a cluster member or a standalone log,
-  /// except for those that the archive already has.
-  ///
-  /// The log may be in use by any process. It is neither locked nor modified. An interrupted backup
-  /// leaves the archive valid, and the next one resumes it.
-  ///
-  /// - Parameters:
-  ///   - path: The data directory.
-  ///   - progress: Called with the completed fraction, from 0 through 1.
-  /// - Throws: `ArchiveError` for a problem with the archive. `LogError`, `RecoveryError` or
-  ///   `StorageError` if the data directory is damaged or unreadable.
-  @discardableResult
-  public func backUp(dataDirectory path: String, progress: (Double) -> Void = { _ in }) throws
+  /// Backs up a data directory, blocking the calling thread.
+  package func backUp(dataDirectory path: String, progress: (Double) -> Void = { _ in }) throws
     -> Backup
   {
     try backUp(directory: POSIXDirectory(path: path), progress: progress)
@@ -79,7 +59,9 @@ extension Archive {
     var result = Backup(catalog: try catalog(writingAs: source.group), lastIndex: source.lastIndex)
     defer { backup = result }
     let previous = result.catalog.history
-    if !source.isCluster, try previous.isCluster || !continues(result.catalog, source) {
+    if source.isCluster {
+      try checkForFork(result.catalog, source)
+    } else if try previous.isCluster || !continues(result.catalog, source) {
       let history = ArchiveHistory(group: source.group, timeline: previous.timeline + 1)
       result.catalog = ArchiveCatalog(history: history)
       result.endedHistory = previous.isCluster ? nil : previous
@@ -137,25 +119,48 @@ extension Archive {
     guard catalog.lastIndex <= source.lastIndex else { return false }
     guard first <= catalog.lastIndex else { return catalog.objects.contains(where: source.isBase) }
     let common = catalog.archivedEntries(from: first)
-    for range in common {
-      var (archived, local) = (Hasher(), Hasher())
-      func add(_ entries: [Entry], to hasher: inout Hasher) -> Bool {
-        for entry in entries {
-          hasher.combine(entry.term)
-          hasher.combine(entry.kind)
-          hasher.combine(entry.payload.count)
-          hasher.combine(entry.checksum)
-        }
-        return true
-      }
-      do {
-        try read(range, in: catalog) { add($0, to: &archived) }
-      } catch let error as ArchiveError where error.object != nil {
-        return false
-      }
-      try source.view.replay(from: range.lowerBound, to: range.upperBound) { add($0, to: &local) }
-      guard archived.finalize() == local.finalize() else { return false }
+    for range in common where try hasSameEntries(in: range, catalog, source) != true {
+      return false
     }
     return !common.isEmpty || catalog.objects.contains(where: source.isBase)
+  }
+
+  /// Compares a node's log with the newest object that it overlaps. They differ only if a copy of a
+  /// data directory has been run, for example after the rollback of a virtual machine.
+  private func checkForFork(_ catalog: ArchiveCatalog, _ source: BackupSource) throws {
+    let local = source.view.firstIndex..<max(source.view.firstIndex, source.lastIndex + 1)
+    guard
+      let object = catalog.objects.last(where: { $0.kind == .entries && $0.indices.overlaps(local) }
+      )
+    else { return }
+    let range = ClosedRange(object.indices.clamped(to: local))
+    guard try hasSameEntries(in: range, catalog, source) == false else { return }
+    throw ArchiveError(
+      .foreign,
+      "the log and \(store.location) differ in \(RangeFormat.entries(range)), so the data directory "
+        + "was copied or rolled back; use a new location")
+  }
+
+  /// Compares the log with the archive. Returns `nil` if the archived entries are damaged.
+  private func hasSameEntries(
+    in range: ClosedRange<LogIndex>, _ catalog: ArchiveCatalog, _ source: BackupSource
+  ) throws -> Bool? {
+    var (archived, local) = (Hasher(), Hasher())
+    func add(_ entries: [Entry], to hasher: inout Hasher) -> Bool {
+      for entry in entries {
+        hasher.combine(entry.term)
+        hasher.combine(entry.kind)
+        hasher.combine(entry.payload.count)
+        hasher.combine(entry.checksum)
+      }
+      return true
+    }
+    do {
+      try read(range, in: catalog) { add($0, to: &archived) }
+    } catch let error as ArchiveError where error.object != nil {
+      return nil
+    }
+    try source.view.replay(from: range.lowerBound, to: range.upperBound) { add($0, to: &local) }
+    return archived.finalize() == local.finalize()
   }
 }

@@ -83,6 +83,6 @@ struct BackupSource {
     guard let snapshot else { return object.kind == .start && object.last == boundary }
     // Replicas write different files for the same state.
     return object.kind == .snapshot && object.last == snapshot.header.position
-      && (isCluster || object.checksum == snapshot.footer.digest)
+      && (object.checksum == snapshot.footer.digest ? object.size == snapshot.fileBytes : isCluster)
   }
 }

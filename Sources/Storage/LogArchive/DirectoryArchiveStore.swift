@@ -13,12 +13,13 @@ public struct DirectoryArchiveStore: ArchiveStore {
   /// The path of the directory.
   public let location: String
 
-  /// Creates a store without accessing it. The first `put` creates the directory.
+  /// Creates a store without accessing it. The first `put` creates the directory, with mode 0700.
   public init(path: String) { location = path }
 
   /// Writes, syncs and renames a file, then syncs its directory.
   public func put(_ name: String, size: Int, chunks: () throws -> Bytes?) throws {
     let (path, name) = split(name)
+    try POSIXDirectory.makeDirectories(location, isPrivate: true)
     let directory = try POSIXDirectory(path: path, create: true)
     let temporary = "\(name).\(Hex.string(UInt64.random(in: 0 ... .max)))\(Self.partialSuffix)"
     let file = try directory.open(temporary, .create)
@@ -51,7 +52,7 @@ public struct DirectoryArchiveStore: ArchiveStore {
   public func list() throws -> [String: Int] {
     var sizes: [String: Int] = [:]
     for history in try ifExists({ try POSIXDirectory(path: location).list() }) ?? []
-    where ArchiveHistory(history.name) != nil {
+    where !history.isRegular && ArchiveHistory(history.name) != nil {
       for file in try POSIXDirectory(path: "\(location)/\(history.name)").list()
       where file.isRegular {
         sizes["\(history.name)/\(file.name)"] = file.size

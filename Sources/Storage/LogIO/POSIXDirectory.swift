@@ -154,15 +154,17 @@ public final class POSIXDirectory: StorageDirectory {
     }
   }
 
-  /// Creates `path` like `mkdir -p` and syncs the parent of each new directory.
-  private static func makeDirectories(_ path: String) throws(StorageError) {
+  /// Creates `path` like `mkdir -p` and syncs the parent of each new directory. With `isPrivate`,
+  /// only the owner can access a new directory at `path`.
+  package static func makeDirectories(_ path: String, isPrivate: Bool = false) throws(StorageError)
+  {
     var status = stat()
     if unsafe stat(path, &status) == 0 { return }
     let prefix = FilePath(path).removingLastComponent().string
     let parent = prefix.isEmpty ? "." : prefix
     if parent != path { try makeDirectories(parent) }
     do {
-      _ = try retrying(.makeDirectory, path) { unsafe mkdir(path, 0o755) }
+      _ = try retrying(.makeDirectory, path) { unsafe mkdir(path, isPrivate ? 0o700 : 0o755) }
     } catch  where error.errno == .fileExists {
     }
     try syncDirectory(parent)

@@ -21,7 +21,7 @@ public struct Restore: Sendable {
   /// A command for the state machine to apply after the restored entries.
   package var finalCommand: Bytes?
 
-  private let archive: Archive
+  package var archive: Archive
   private let catalog: ArchiveCatalog
 
   /// Prepares to restore the history that `catalog` describes.
@@ -30,35 +30,27 @@ public struct Restore: Sendable {
   }
 
   /// Writes the data directory, blocking the calling thread.
-  ///
-  /// All data is verified. If an object is damaged, the restore uses other objects that lead to the
-  /// same index, if there are any. After a failure or a crash, the directory cannot be opened as a
-  /// log, and a restore into it can be repeated.
-  ///
-  /// - Parameters:
-  ///   - path: A directory that is empty or does not exist.
-  ///   - progress: Called with the completed fraction, from 0 through 1.
-  /// - Returns: The new group ID.
-  /// - Throws: `ArchiveError`, with `nearestIndex` if `index` cannot be restored. `LogError` or
-  ///   `StorageError` if the directory cannot be written.
-  @discardableResult
-  public func run(dataDirectory path: String, progress: (Double) -> Void = { _ in }) throws -> UID {
+  package func run(dataDirectory path: String, progress: (Double) -> Void) throws -> UID {
     var catalog = catalog
     var base = try findBase(in: catalog)
     let target = try RestoreTarget(path: path)
     while true {
+      let group: UID
       do {
-        let group = try write(
+        group = try write(
           from: base, catalog, in: target.staging, seed: .random(in: 0 ... .max), progress: progress
         )
-        try target.publish()
-        return group
       } catch {
         try? target.clear()
+        // The advice in a log's error, to reopen the log, does not apply to a restore.
+        if let cause = (error as? LogError)?.storageError { throw cause }
         guard let error = error as? ArchiveError, let object = error.object else { throw error }
         catalog.remove([object])
         base = try findBase(in: catalog, after: error)
+        continue
       }
+      try target.publish()
+      return group
     }
   }
 
@@ -71,22 +63,8 @@ public struct Restore: Sendable {
     throws(ArchiveError) -> ArchiveObject
   {
     if let base = catalog.base(for: index) { return base }
-    let prefix = "cannot restore to index \(index)"
-    if let cause { throw catalog.failure(cause.code, "\(prefix): \(cause)", near: index) }
-    guard index <= catalog.lastIndex else {
-      throw catalog.failure(
-        .notRestorable, "\(prefix): the archive ends at index \(catalog.lastIndex)", near: index)
-    }
-    let bases = catalog.objects.filter { $0.kind != .entries }
-    guard let base = bases.last(where: { $0.last.index <= index }) else {
-      throw catalog.failure(
-        bases.isEmpty ? .missing : .notRestorable,
-        "\(prefix): the archive has no snapshot at or before it", near: index)
-    }
-    let gap = catalog.missingEntries(in: base.indices.lowerBound..<index + 1)[0]
-    throw catalog.failure(
-      .missing, "\(prefix): the archive is missing \(RangeFormat.entries(ClosedRange(gap)))",
-      near: index)
+    let (code, reason) = cause.map { ($0.code, $0.message) } ?? catalog.obstacle(to: index)
+    throw catalog.failure(code, "cannot restore to index \(index): \(reason)", near: index)
   }
 
   private func write(
@@ -142,8 +120,14 @@ private final class RestoreTarget {
   init(path: String) throws {
     let directory = try POSIXDirectory(path: path, create: true)
     func requireEmpty() throws {
-      let allowed = [Self.stagingName, DirectoryEvidence.FileNames.lock, "lost+found"]
-      guard let file = try directory.list().first(where: { !allowed.contains($0.name) }) else {
+      let files = try directory.list()
+      // An interrupted restore may have moved some of its files out of the staging directory.
+      let isUnfinished = files.contains { $0.name == Self.stagingName && $0.kind == .directory }
+      let unrelated = files.first {
+        ![DirectoryEvidence.FileNames.lock, "lost+found"].contains($0.name)
+          && !(isUnfinished && ($0.name == Self.stagingName || isNodeFile($0.name)))
+      }
+      guard let file = unrelated else {
         return
       }
       throw ArchiveError(
@@ -166,6 +150,10 @@ private final class RestoreTarget {
   /// Deletes the files of an earlier attempt.
   func clear() throws {
     for file in try staging.list() { try staging.remove(file.name) }
+    for file in try directory.list()
+    where isNodeFile(file.name) && file.name != DirectoryEvidence.FileNames.lock {
+      try directory.remove(file.name)
+    }
   }
 
   /// Moves the complete log into the data directory.

@@ -20,7 +20,8 @@ extension StorageDirectory {
   }
 }
 
-private func isNodeFile(_ name: String) -> Bool {
+/// Returns whether a log or a node creates files with this name.
+func isNodeFile(_ name: String) -> Bool {
   SegmentName(name) != nil || SnapshotName(name) != nil
     || DirectoryEvidence.FileNames.isAuxiliaryFile(name)
     || DirectoryEvidence.FileNames.isTemporary(name)

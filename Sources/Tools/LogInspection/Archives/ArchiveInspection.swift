@@ -44,7 +44,7 @@ struct ArchiveInspection {
         try output.line(
           Self.row(
             "\(object.kind)", "\(first)\(object.last.index)", "\(object.last.term)",
-            TextFormat.bytes(object.size), TextFormat.time(milliseconds: object.time) + retained))
+            TextFormat.bytes(object.size), Archive.format(time: object.time) + retained))
       }
       try printSummary(of: catalog, format: format, to: &output)
     }
@@ -69,8 +69,11 @@ struct ArchiveInspection {
     }
     for var catalog in catalogs {
       if catalog.base(for: catalog.lastIndex) == nil {
+        let problem = catalog.obstacle(to: catalog.lastIndex).reason
         try report(
-          .lost, "\(catalog.history.label): index \(catalog.lastIndex) needs a missing object", nil)
+          .lost,
+          "\(catalog.history.label): index \(catalog.lastIndex) cannot be restored: \(problem)", nil
+        )
       }
       var damaged: Set<ArchiveObject> = []
       for object in catalog.objects {

@@ -1,3 +1,4 @@
+import LogArchive
 import LogBuffers
 import LogFormat
 import RESPKeyspace
@@ -46,7 +47,7 @@ enum DecodedPayload {
     switch self {
     case .requests(let requests, let time):
       let lines = requests.flatMap { $0.lines(argumentBytesMax: argumentBytesMax) }
-      return ", received \(TextFormat.time(milliseconds: time))"
+      return ", received \(Archive.format(time: time))"
         + indented(requests.isEmpty ? ["advances the clock for expiry"] : lines)
     case .relocation(let relocation):
       return indented(

@@ -1,3 +1,4 @@
+import LogArchive
 import LogFormat
 import LogIO
 import LogRecovery
@@ -64,7 +65,12 @@ struct Inspection {
     }
     try self.init(path, directory, isDetached: false, depth: depth, label: label)
     if diagnosis.isUninitialized, !(allowsBootstrap && isNode) {
-      throw Self.noLog(path, "the directory has not been initialized")
+      let isArchive = try directory.list().contains { ArchiveHistory($0.name) != nil }
+      throw Self.noLog(
+        path,
+        isArchive
+          ? "it is an archive, which only `ls`, `verify` and `dump` accept"
+          : "the directory has not been initialized")
     }
   }
 
