@@ -106,6 +106,63 @@ import Testing
     #expect(try await restorePoints == [first...commit(cluster)])
   }
 
+  @Test func emptiedStoreIsReportedAndFilledAgain() async throws {
+    let cluster = try cluster(nodes: 1)
+    for name in try store.list().keys { try store.delete(name) }
+    try cluster.perform(Blobs.set(0))
+    var errors: [String] = []
+    for _ in 0..<20 {
+      cluster.advance(by: .milliseconds(50))
+      if let error = try await archiveStatus(cluster).error { errors.append(error) }
+    }
+    #expect(errors.first?.contains("has disappeared") == true)
+    #expect(try await restorePoints == [0...commit(cluster)])
+  }
+
+  @Test(arguments: [true, false])
+  func followersReportALeaderThatUsesAnotherStore(isShared: Bool) async throws {
+    let cluster = try cluster {
+      $0.archive?.retention = .seconds(8)
+      if !isShared { $0.archive?.store = SimulatedArchiveStore() }
+    }
+    for _ in 0..<25 {
+      try cluster.perform(Blobs.set(0, bytes: 8))
+      cluster.advance(by: .seconds(1))
+    }
+    let leader = try cluster.leader()
+    for node in cluster.nodes {
+      let error = try await cluster.run { try await cluster[node].storage()!.archive!.error }
+      #expect(error?.contains("same store") == (isShared || node == leader ? nil : true))
+    }
+  }
+
+  @Test func pruningKeepsTheOlderBaseIfTheNewerOneIsCorrupt() async throws {
+    let cluster = try cluster(nodes: 1) { $0.archive?.retention = .seconds(4) }
+    for _ in 0..<2 {
+      try await writeAndSnapshot(cluster, rounds: 1)
+      cluster.advance(by: .seconds(1.5))
+    }
+    let catalog = try await Archive(store: store).catalog()
+    let bases = catalog.objects.filter { $0.kind == .snapshot && $0.last.index > 0 }
+    for base in bases { try store.put(base.name, size: 0) { nil } }
+    cluster.advance(by: .seconds(6))
+    #expect(try await restorePoints == [0...commit(cluster)] && !bases.isEmpty)
+    #expect(try await archiveStatus(cluster).error?.contains("cannot prune") == true)
+  }
+
+  @Test func archivingResumesWhenAnObjectAheadOfTheLogIsDeleted() async throws {
+    let cluster = try cluster(nodes: 1) { $0.archive?.retention = .seconds(4) }
+    let archive = Archive(store: store)
+    let stray = try archive.put(
+      [Entry(index: 999, term: 1, payload: [1])], in: await archive.catalog().history, time: 1)
+    cluster.advance(by: .seconds(1))
+    try cluster.perform(Blobs.set(0))
+    #expect(try await archiveStatus(cluster).error?.contains("entry 999") == true)
+    try store.delete(stray.name)
+    cluster.advance(by: .seconds(1))
+    #expect(try await restorePoints == [0...commit(cluster)])
+  }
+
   @Test func anotherClustersArchiveIsNotModified() async throws {
     _ = try cluster(nodes: 1)
     let objects = try store.list()
@@ -128,6 +185,10 @@ import Testing
     for _ in 0..<5 { try cluster.perform(Blobs.set(1, bytes: 8)) }
     cluster.advance(by: .seconds(1))
     #expect(try await archiveStatus(cluster).error?.contains("rolled back") == true)
+    let error = #expect(throws: ArchiveError.self) {
+      try Archive(store: store).backUp(directory: cluster[diskOf: 1].afterProcessCrash())
+    }
+    #expect(error?.code == .foreign)
     #expect(try store.list() == objects)
   }
 }

@@ -33,6 +33,10 @@ final class ArchiveLane: @unchecked Sendable {
     case unusableSnapshot(String)
     /// The leader's log lacks the archive's last entry.
     case diverged(LogPosition)
+    /// The newest object has disappeared from the store.
+    case lostObject(ArchiveObject)
+    /// A follower's store has not received this entry in time.
+    case notUploaded(LogIndex)
   }
 
   /// A new base is due once the entries after the previous base are this many times its size. This
@@ -49,6 +53,8 @@ final class ArchiveLane: @unchecked Sendable {
   private var catalog: ArchiveCatalog
   /// The entries that have been read for the next object, and their size.
   private var pending: (entries: [Entry], bytes: Int) = ([], 0)
+  /// Remembers a corrupt base, so that each attempt to prune does not download it again.
+  private var pruningFailure: ArchiveError?
 
   init(_ options: ArchiveOptions, group: UID) {
     archive = Archive(store: options.store)
@@ -68,7 +74,15 @@ final class ArchiveLane: @unchecked Sendable {
   /// Lists the archive for a leader, and returns the position of its last entry.
   func list() throws -> LogPosition? {
     catalog = try archive.catalog(writingAs: group)
+    if !catalog.objects.contains(where: { $0 == pruningFailure?.object }) { pruningFailure = nil }
     return catalog.objects.last?.last
+  }
+
+  /// Checks that the store still has the newest object. Otherwise, uploads into a directory that
+  /// was deleted or unmounted would extend restore points that no longer exist.
+  func checkNewestObject() throws {
+    guard let newest = catalog.objects.last, try !archive.contains(newest) else { return }
+    throw Failure.lostObject(newest)
   }
 
   // MARK: Planning
@@ -212,6 +226,15 @@ final class ArchiveLane: @unchecked Sendable {
 
   func delete(_ objects: [ArchiveObject], at time: UInt64) throws {
     guard let retention else { return }
-    try archive.prune(objects, from: &catalog, before: Self.time(retention, before: time))
+    let limit = Self.time(retention, before: time)
+    if let pruningFailure, pruningFailure.object == catalog.oldestNeededBase(at: limit) {
+      throw pruningFailure
+    }
+    do {
+      try archive.prune(objects, from: &catalog, before: limit)
+    } catch  where error.code == .corrupt {
+      pruningFailure = error
+      throw error
+    }
   }
 }

@@ -11,7 +11,8 @@ import RaftNode
 /// The leader works in rounds. A round plans the uploads that make the commit index a restore
 /// point, performs them in order and ends at the first failure. The first round of a term, the
 /// round after a failure and a periodic round list the store first, and prune afterwards. Other
-/// nodes only list the store, to learn which entries they may compact.
+/// nodes only list the store, to learn which entries they may compact, and to check that the leader
+/// uploads to the same store.
 ///
 /// Invariants:
 /// - At most one job is on the archive lane, and nothing else in the node waits for that lane.
@@ -31,6 +32,8 @@ final class Archiver: @unchecked Sendable {
   private static let urgentInterval = Duration.seconds(1)
   private static let retryDelayMax = Duration.seconds(5)
   private static let listingIntervalMax = Duration.seconds(600)
+  /// The time that a follower allows for an election and the leader's uploads.
+  private static let uploadAllowance = Duration.seconds(10)
 
   private var status = ArchiveStatus()
   /// Whether a round or a listing is in progress.
@@ -40,10 +43,13 @@ final class Archiver: @unchecked Sendable {
   private var retryTime = Duration.zero
   /// The term in which this node has listed the store as the leader, and when to list it again.
   private var listing: (term: Term, expiry: Duration)?
-  /// The term in which this node's log was found not to continue the archive.
-  private var divergedTerm: Term?
+  /// The archive's last entry, if this node's log was found not to have it. Its log may reach that
+  /// position later, but with other entries.
+  private var divergence: (term: Term, last: LogPosition)?
   /// A time at which the archive lacked none of the entries that this leader had committed.
   private var caughtUpTime = Duration.zero
+  /// An earlier commit index of a follower, and the time by which it should be a restore point.
+  private var expected: (index: LogIndex, deadline: Duration)?
 
   private let options: ArchiveOptions
   private let lane: ArchiveLane
@@ -97,11 +103,11 @@ final class Archiver: @unchecked Sendable {
   private func startIfDue(_ member: MemberNode) {
     guard !isBusy, host.now >= retryTime else { return }
     if member.node.roleKind != .leader {
-      guard
-        latest == nil || status.error != nil || member.node.holdsEndedSegment && hasWaited(member)
+      let isCheckDue = expected.map { $0.deadline <= host.now } ?? true
+      guard isCheckDue || status.error != nil || member.node.holdsEndedSegment && hasWaited(member)
       else { return }
       survey(member)
-    } else if member.node.term != divergedTerm {
+    } else {
       let mustList = listing.map { $0.term != member.node.term || $0.expiry <= host.now } ?? true
       let isFull = member.node.appendedBytes - (latest?.appendedBytes ?? 0) >= Archive.objectBytes
       guard mustList || status.lagEntries > 0 && (isFull || hasWaited(member)) else { return }
@@ -124,10 +130,18 @@ final class Archiver: @unchecked Sendable {
 
   private func survey(_ member: MemberNode) {
     (isBusy, latest, listing) = (true, (host.now, member.node.appendedBytes), nil)
+    let due = expected.flatMap { $0.deadline <= host.now ? $0.index : nil }
     run { [lane] _ in
       try lane.survey()
     } then: { [self] points, member in
       adopt(points, member)
+      if let due, points.last?.upperBound ?? 0 < due {
+        return fail(ArchiveLane.Failure.notUploaded(due), member)
+      }
+      if due != nil || expected == nil {
+        let allowance = listingInterval + options.interval + Self.uploadAllowance
+        expected = (member.applyScheduler.target, host.now + allowance)
+      }
       succeed()
     }
   }
@@ -138,9 +152,9 @@ final class Archiver: @unchecked Sendable {
     let log = ArchiveLane.LogView(
       firstIndex: member.node.firstIndex, committed: round.committed,
       snapshot: member.node.snapshotName)
-    (isBusy, latest) = (true, (round.start, member.node.appendedBytes))
-    if lists { listing = (round.term, round.start + listingInterval) }
+    (isBusy, latest, expected) = (true, (round.start, member.node.appendedBytes), nil)
     run { [lane, directory] time in
+      if !lists { try lane.checkNewestObject() }
       let last = lists ? try lane.list() : nil
       let expired = lists ? lane.expiredObjects(at: time) : (objects: [], hasMore: false)
       let steps = try lane.plan(for: log, in: directory, time: time)
@@ -148,11 +162,14 @@ final class Archiver: @unchecked Sendable {
     } then: { [self] result, member in
       // Use the current log, because a backup can add entries while the store is being listed.
       let terms = member.node.coreTerms
-      if let last = result.last, isLeading(round, member), last.index >= terms.firstIndex - 1,
-        !terms.contains(last)
+      if let last = result.last, isLeading(round, member),
+        divergence.map({ $0 == (round.term, last) }) == true
+          || last.index >= terms.firstIndex - 1 && !terms.contains(last)
       {
+        divergence = (round.term, last)
         return fail(ArchiveLane.Failure.diverged(last), member)
       }
+      if lists { listing = (round.term, round.start + listingInterval) }
       var round = round
       (round.steps, round.expired) = (Deque(result.steps), result.expired.objects)
       if result.expired.hasMore { listing?.expiry = round.start + options.interval }
@@ -252,8 +269,15 @@ final class Archiver: @unchecked Sendable {
     case .unusableSnapshot(let cause):
       reason = "waiting for a new snapshot, because \(cause)"
       if context.stage.member != nil { member.snapshots.takeAutomaticSnapshot() }
+    case .lostObject(let object):
+      reason =
+        "\(object.name) has disappeared from the archive; check that the store is still mounted. "
+        + "The node uploads the data that it still has again"
+    case .notUploaded(let index):
+      reason =
+        "the archive still lacks committed entry \(index); check that the leader archives to the "
+        + "same store, and that its uploads succeed"
     case .diverged(let last):
-      divergedTerm = listing?.term
       reason =
         "the archive ends with entry \(last.index) of term \(last.term), which this leader does "
         + "not have; unless the node has just been deposed, its log was rolled back and needs a "
