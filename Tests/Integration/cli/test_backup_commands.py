@@ -52,12 +52,12 @@ def test_backups_are_incremental_and_any_index_can_be_restored(source):
     assert not Path("new").exists()
 
 
-def test_truncation_starts_a_timeline_even_if_the_last_entry_is_the_same(source):
+def test_truncation_starts_a_history_even_if_the_last_entry_is_the_same(source):
     (old,) = os.listdir("archive")
     raftlog("truncate", "--data", source, "--after", 7)
     source.append(["other", LINES[-1]])
-    assert "new timeline" in backup(source).stdout
-    restore()
+    assert "new history" in backup(source).stdout
+    assert "--history" in restore().stderr
     assert Log("restored").read().stdout == source.read().stdout
     restore("--history", old, data="old")
     assert "line 8" in Log("old").read().stdout
@@ -99,6 +99,24 @@ def test_interrupted_restore_cannot_be_opened_and_can_be_repeated(source):
     # A crash after the files were moved, but before the restore was committed.
     Path("restored/restore.unfinished").mkdir()
     Log("restored").append(["x"], status=Exit.USAGE)
+    restore("--to-index", 2)
+    assert Log("restored").read().stdout == source.read("--to", 2).stdout
+
+
+def test_restore_does_not_follow_a_symbolic_link(source):
+    before = source.fingerprint()
+    Path("restored").mkdir()
+    Path("restored/restore.unfinished").symlink_to(source.path.absolute())
+    restore(status=Exit.USAGE)
+    assert source.fingerprint() == before
+
+
+def test_new_archive_is_private_and_pruning_removes_partial_files(source):
+    assert Path("archive").stat().st_mode & 0o777 == 0o700
+    partial = Path(f"{entry_objects()[0]}.0123.partial")
+    partial.touch()
+    backup(source, "--retention", "1ms")
+    assert not partial.exists()
 
 
 def test_wrong_locations_are_rejected_without_changes(source):
@@ -115,6 +133,10 @@ def test_wrong_locations_are_rejected_without_changes(source):
     backup("readonly", to="unused", status=Exit.NOT_FOUND)
     error = backup(source, to="s3://key:secret@bucket", status=Exit.USAGE).stderr
     assert "s3://" in error and "secret" not in error
+
+    for location in "s3:/bucket", "host:/backups", source.path, source.path / "../source/archive":
+        backup(source, to=location, status=Exit.USAGE)
+    assert "it is an archive" in walinspect("stat", "archive", status=Exit.NOT_FOUND).stderr
 
     backup(other, to="second")
     shutil.copytree("second", "archive", dirs_exist_ok=True)

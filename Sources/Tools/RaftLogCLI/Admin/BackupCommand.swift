@@ -4,6 +4,12 @@ import LogInspection
 import LogRecovery
 import RaftLogToolSupport
 
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
 /// The `raftlog backup` command.
 struct BackupCommand: ParsableCommand {
   static let configuration = CommandConfiguration(
@@ -24,19 +30,19 @@ struct BackupCommand: ParsableCommand {
     help: .init(
       """
       After the backup, delete the data that is needed only for restore points older than this, \
-      such as 7d. (default: keep everything)
+      such as 7d.
       """, valueName: "duration"))
-  var retention: String?
+  var retention = "off"
 
   func validate() throws {
-    if let retention, TimeSpan(retention) == nil {
-      throw ValidationError("--retention must be a positive integer followed by ms, s, m, h or d.")
+    if retention != "off", TimeSpan(retention) == nil {
+      throw ValidationError("--retention must be off, or a positive integer with ms, s, m, h or d.")
     }
   }
 
   func run() throws {
     try runCommand {
-      let archive = try Archive(url: to)
+      let archive = try Archive(url: to, outside: data.path)
       let progress = ProgressLine("backing up")
       let backup = try archive.backUp(dataDirectory: data.path, progress: progress.show(fraction:))
       progress.clear()
@@ -44,13 +50,14 @@ struct BackupCommand: ParsableCommand {
       var output = Output.standard
       if let ended = backup.endedHistory {
         try output.line(
-          "Started a new timeline, because the log does not provably continue history \(ended).")
+          "The log was truncated or has no entries in common with history \(ended), so this is a "
+            + "full backup in a new history.")
       }
       try output.line(
         "Backed up \(catalog.history.label) through index \(backup.lastIndex): "
           + "added \(backup.added.summary).")
       try output.flush()
-      if let age = retention.flatMap(TimeSpan.init)?.duration {
+      if let age = TimeSpan(retention)?.duration {
         let now = Archive.now
         try archive.prune(&catalog, before: now - min(now, UInt64(age / .milliseconds(1))))
         let pruned = Set(backup.catalog.objects).subtracting(catalog.objects)
@@ -60,5 +67,22 @@ struct BackupCommand: ParsableCommand {
       try output.flush()
       return .clean
     }
+  }
+}
+
+extension Archive {
+  /// Creates an archive, unless it would be lost together with a data directory.
+  init(url: String, outside dataDirectory: String) throws(ArchiveError) {
+    try self.init(url: url)
+    func components(_ path: String) -> [String] {
+      URL(fileURLWithPath: path).standardizedFileURL.pathComponents
+    }
+    guard store is DirectoryArchiveStore,
+      components(store.location).starts(with: components(dataDirectory))
+    else { return }
+    throw ArchiveError(
+      .invalidLocation,
+      "\(store.location) is part of the data directory \(dataDirectory); keep the archive on "
+        + "other storage")
   }
 }

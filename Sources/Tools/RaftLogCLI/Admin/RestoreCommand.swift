@@ -88,6 +88,11 @@ struct RestoreCommand: ParsableCommand {
         restore.index = try archive.index(
           at: time, in: catalog, timestamp: isServer ? timestamp : nil)
       }
+      if history.value == nil, catalog.history.timeline > 1 {
+        StandardError.line(
+          "Using the newest history. `walinspect ls` lists the others, for --history."
+        )
+      }
       let progress = ProgressLine("restoring")
       let group = try restore.run(dataDirectory: data.path, progress: progress.show(fraction:))
       progress.clear()
@@ -103,6 +108,7 @@ struct RestoreCommand: ParsableCommand {
           Replace HOST:PORT with the node's client address.
           Start further nodes with empty directories and --join \(address),
           then add them with `raftlog members add`.
+          The new cluster cannot write to this archive. Give --archive a new location.
           """)
       }
       try output.flush()

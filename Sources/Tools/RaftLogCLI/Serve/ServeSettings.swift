@@ -78,7 +78,7 @@ struct ServeSettings {
     } else if let cycle = try sources.duration("scrub-every") {
       node.scrubCycle = cycle
     }
-    archive = try Self.archiveOptions(sources)
+    archive = try Self.archiveOptions(sources, dataDirectory: path)
     try Self.setTimeouts(sources, in: &node.raft)
     node.raft.clockDriftMax = try sources.thousandths("clock-drift")
     let files = ["tls-cert", "tls-key", "tls-ca"].compactMap { sources[$0] }
@@ -194,7 +194,9 @@ struct ServeSettings {
     return policy
   }
 
-  private static func archiveOptions(_ sources: SettingsReader) throws -> ArchiveOptions? {
+  private static func archiveOptions(_ sources: SettingsReader, dataDirectory: String) throws
+    -> ArchiveOptions?
+  {
     guard let url = sources["archive"] else {
       for name in ["archive-every", "archive-retention", "archive-backlog-max"]
       where sources[name] != nil {
@@ -204,7 +206,7 @@ struct ServeSettings {
     }
     var options: ArchiveOptions
     do {
-      options = ArchiveOptions(store: try Archive(url: url).store)
+      options = ArchiveOptions(store: try Archive(url: url, outside: dataDirectory).store)
     } catch {
       throw CommandFailure(.usage, "archive: \(error)")
     }
