@@ -9,6 +9,7 @@
 #                              needs micromamba and takes minutes
 #   Tests/setup.sh s3          MinIO, and a debug build with the S3 trait in .build-s3; needs
 #                              micromamba and takes minutes
+#   Tests/setup.sh release     what Tests/Scripts/release.sh needs
 #   Tests/setup.sh measure     what `logbench all` and `logbench cost` need
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -19,8 +20,9 @@ case ${1:-test} in
   extended) groups="build python test extended" ;;
   containers) groups="build python test containers" ;;
   s3) groups="build s3" ;;
+  release) groups="build release" ;;
   measure) groups="build measure" ;;
-  *) echo "usage: $0 [build|python|test|extended|containers|s3|measure]" >&2; exit 64 ;;
+  *) echo "usage: $0 [build|python|test|extended|containers|s3|release|measure]" >&2; exit 64 ;;
 esac
 
 missing=()
@@ -57,6 +59,9 @@ for group in $groups; do
       for tool in buildah debootstrap; do has "$tool" || add "$tool"; done ;;
     s3)
       has micromamba || { echo "micromamba is not on PATH; install it first" >&2; exit 1; }
+      pkg-config --exists zlib 2>/dev/null || add zlib1g-dev ;;
+    release)
+      has strip || add binutils
       pkg-config --exists zlib 2>/dev/null || add zlib1g-dev ;;
     measure)
       has redis-server || add redis-server redis
