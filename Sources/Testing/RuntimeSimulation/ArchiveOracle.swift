@@ -136,9 +136,10 @@ final class ArchiveOracle: @unchecked Sendable {
     guard let lost = previous.subtracting(RangeSet(points.map { Range($0) })).ranges.last else {
       return
     }
-    // Wall clock times are rounded to milliseconds.
+    // One leader prunes by the times of another, which are rounded to milliseconds.
+    let clockError = Duration.milliseconds(oracle.leaderClockErrors.count)
     if let retention, let time = committed[lost.upperBound]?.time,
-      .nanoseconds(oracle.world.now - time) + .milliseconds(1) >= retention,
+      .nanoseconds(oracle.world.now - time) + clockError >= retention,
       points.last?.upperBound ?? 0 >= lost.upperBound
     {
       return oracle.count(.archivePruning)

@@ -30,6 +30,13 @@ final class RuntimeOracle: @unchecked Sendable {
   let world: SimulatedWorld
   private(set) var result = RuntimeRunResult()
   private(set) var leaders: [Term: NodeID] = [:]
+  /// The error of each node's wall clock in milliseconds, if the workload has set one.
+  var clockErrors: [NodeID: Int] = [:]
+  /// The errors of the wall clocks of all leaders so far, in milliseconds.
+  var leaderClockErrors: ClosedRange<Int> {
+    let errors = leaders.values.map { clockErrors[$0] ?? 0 }
+    return (errors.min() ?? 0)...(errors.max() ?? 0)
+  }
   /// The last time at which a node installed a snapshot or ran out of space, in nanoseconds.
   private var lastPinOverride: UInt64?
   private let trace: ((String) -> Void)?

@@ -6,8 +6,6 @@ final class WallClocks {
   private let oracle: RuntimeOracle
   private var random: SplitMix64
   private let choices: [Int]
-  /// The error of each node's clock, in milliseconds.
-  private var offsets: [NodeID: Int] = [:]
 
   init(_ oracle: RuntimeOracle, _ random: inout SplitMix64) {
     (self.oracle, self.random) = (oracle, random.split())
@@ -16,18 +14,18 @@ final class WallClocks {
 
   /// Sets the clock of a node that has started. A node keeps its error when it restarts.
   func set(_ host: SimulatedHost, of node: NodeID) {
-    if offsets[node] == nil { offsets[node] = random.pick(choices) }
-    host.setWallClockError(milliseconds: offsets[node]!)
+    if oracle.clockErrors[node] == nil { oracle.clockErrors[node] = random.pick(choices) }
+    host.setWallClockError(milliseconds: oracle.clockErrors[node]!)
   }
-
-  private var leaderOffsets: [Int] { oracle.leaders.values.map { offsets[$0]! } }
 
   /// The simulated time in milliseconds.
   var elapsed: Int { Int(oracle.world.now / 1_000_000) }
 
   /// The largest difference between the clocks of all leaders so far, in milliseconds.
-  var leaderSpread: Int { (leaderOffsets.max() ?? 0) - (leaderOffsets.min() ?? 0) }
+  var leaderSpread: Int { oracle.leaderClockErrors.count - 1 }
 
   /// The latest time that the clock of any leader so far shows, in milliseconds since 1970.
-  var latestLeaderTime: Int { SimulatedHost.wallClockStart + elapsed + (leaderOffsets.max() ?? 0) }
+  var latestLeaderTime: Int {
+    SimulatedHost.wallClockStart + elapsed + oracle.leaderClockErrors.upperBound
+  }
 }
