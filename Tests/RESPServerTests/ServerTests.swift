@@ -152,17 +152,18 @@ import Testing
     }
   }
 
-  /// A node halts on a transaction with an unsupported format version. Skipping or misinterpreting
+  /// A node halts on an entry with an unsupported version or type. Skipping or misinterpreting
   /// the entry would make this replica diverge.
-  @Test func unsupportedTransactionVersionHaltsNode() async throws {
+  @Test(arguments: [("\nKV:\u{4}", "version 4"), ("\nKZ:\u{1}", "type of the entry")])
+  func unsupportedEntryHaltsNode(entry: String, message: String) async throws {
     let error = await #expect(throws: NodeError.self) {
       try await withNode { port, node in
         try await Client.withConnection(port) { try await $0.expect("SET a 1\n+OK") }
-        _ = try? await node.perform(Bytes("\nKV:\u{4}"))
+        _ = try? await node.perform(Bytes(entry))
         while (try? await node.read { $0.keyspace.count }) != nil {}
       }
     }
-    #expect(error?.message.contains("version 4") == true)
+    #expect(error?.message.contains(message) == true)
   }
 
   /// `XREAD BLOCK` returns existing entries even if its 1 ms timeout expires before the initial

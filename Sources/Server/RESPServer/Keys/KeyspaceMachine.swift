@@ -17,6 +17,9 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
     package var replies: [PendingReply]
   }
 
+  /// The start of all current and future types of server entry.
+  private static let reservedPrefix = Bytes("\nK")
+
   package private(set) var keyspace: Keyspace
   let blockedReaders = BlockedReaders()
   let usage: KeyspaceUsage
@@ -33,7 +36,8 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
   package var firstRetainedIndex: LogIndex? { keyspace.logUsage.firstIndex }
   package var snapshotBytesEstimate: Int { keyspace.snapshotBytesEstimate }
 
-  /// Applies a transaction, a relocation or a session reset. Any other payload has no effect.
+  /// Applies a transaction, a relocation or a session reset. A payload that is not a server entry
+  /// has no effect.
   ///
   /// - Throws: `FormatError` if the entry is malformed or needs a newer raftlog version. Skipping
   ///   the entry would make this node diverge from the others.
@@ -49,6 +53,8 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
       keyspace.apply(relocation, at: context.index)
     } else if let reset = try SessionReset(decoding: payload) {
       keyspace.apply(reset)
+    } else if payload.starts(with: Self.reservedPrefix) {
+      throw FormatError(.unsupported, "the type of the entry needs a newer raftlog version")
     }
     usage.publish(keyspace)
     // Wake readers now, because the next transaction may trim the new records.
