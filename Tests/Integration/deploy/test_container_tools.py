@@ -14,6 +14,7 @@ import pytest
 from harness import deployment
 from harness.cluster import HOST, free_port
 from harness.process import REPOSITORY, raftlog, run, run_as_root, spawn, unavailable, wait_until
+from harness.toolchain import run_tool
 
 pytestmark = [pytest.mark.containers, pytest.mark.linux, pytest.mark.needs("openssl")]
 
@@ -134,3 +135,25 @@ def test_image_runs_the_programs_as_an_ordinary_user(scratch):
     pod = deployment.kubernetes_object("StatefulSet", "raftlog")["spec"]["template"]["spec"]
     assert int(user) == pod["securityContext"]["runAsUser"] != 0
     assert version == raftlog("--version").stdout.strip()
+
+
+@pytest.mark.root
+def test_release_archive_runs_the_demo_in_a_minimal_debian_root(scratch):
+    (archive,) = run_tool("Tests/Scripts/release.sh").lines
+    root = scratch / "root"
+    script = """set -e; export PATH=/usr/local/bin:/usr/bin
+        test "$(id -u)" = 10001; test -z "$(find /usr /opt -name 'libswift*')"
+        raftlog demo; raftlog append --data /tmp/log </etc/passwd; walinspect verify /tmp/log
+        raftlog backup --data /tmp/log --to s3://bucket 2>&1 | grep AWS_ACCESS_KEY_ID
+        . /usr/local/share/bash-completion/completions/raftlog; complete -p raftlog
+        grep -c archive-every /usr/local/share/man/man1/raftlog-serve.1"""
+    enter = 'mount -t proc proc "$0/proc" && exec chroot --userspec=10001:10001 "$0" bash -c "$1"'
+    try:
+        run_as_root("mkdir", root)
+        run_as_root("tar", "-C", root, "-xf", installed("debian.tar"))
+        run_as_root("tar", "-C", root / "usr/local", "--strip-components=1", "-xf", archive)
+        command = ["unshare", "--mount", "sh", "-c", enter, root, script]
+        output = run_as_root(*command, env={"TMPDIR": "/tmp"}, timeout=300).stdout
+    finally:
+        run_as_root("rm", "-rf", "--one-file-system", root)
+    assert "equal on all nodes" in output and "verdict: clean" in output
