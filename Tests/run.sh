@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Installs what the tests need, builds in release mode, and runs the Swift and integration tests.
 #
-#   Tests/run.sh               the default tier: about five minutes after the build
+#   Tests/run.sh               the default tier: about twelve minutes after the build
 #   Tests/run.sh --extended    all tests, with larger workloads; the S3 tests need micromamba
-#   Tests/run.sh --part=K/N    the default tier and every Nth extended test from the Kth, without S3
+#   Tests/run.sh --part=K/N    the default tier and every Nth short extended test, from the Kth
 #   Tests/run.sh --seed=N      repeats the random choices of an earlier run
 #
 # To run single tests, use `swift test --filter NAME` or Tests/Integration/run.sh.

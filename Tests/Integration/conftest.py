@@ -59,7 +59,7 @@ def pytest_collection_modifyitems(config, items):
     optional = [item for item in items if item.path.resolve() not in named]
     on_request = ["benchmark", "containers"]
     if config.option.part:
-        on_request.append("s3")
+        on_request += ["s3", "long"]
     omitted = {item for item in optional if any(map(item.get_closest_marker, on_request))}
     if not config.option.extended:
         extended = [item for item in optional if item.get_closest_marker("extended")]

@@ -62,6 +62,7 @@ def test_invalid_setting_is_a_usage_error(arguments, message):
 
 @pytest.mark.extended
 @pytest.mark.linux
+@pytest.mark.long
 def test_two_minute_outage_under_load(cluster, store):
     def peak_memory(node):
         return int(process_status(node.process.pid)["VmHWM"].split()[0]) << 10

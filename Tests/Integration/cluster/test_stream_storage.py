@@ -1,6 +1,7 @@
 """Stream records are stored in the log, whose space returns when they are trimmed."""
 
 import contextlib
+import functools
 import random
 
 import pytest
@@ -101,7 +102,9 @@ def test_trimming_frees_the_disks_of_an_idle_cluster(cluster, kept):
     ("arguments", "traffic", "cap", "bound"),
     [
         pytest.param(["--log-max", "128MiB"], 160 * MIB, 4 * MIB, 96 * MIB, id="small"),
-        pytest.param([], 5 * 10**9, 10**8, 10**9, id="5GB", marks=pytest.mark.extended),
+        pytest.param(
+            [], 5 * 10**9, 10**8, 10**9, id="5GB", marks=[pytest.mark.extended, pytest.mark.long]
+        ),
     ],
 )
 def test_old_record_does_not_keep_the_traffic_of_a_capped_stream(
@@ -228,12 +231,12 @@ def test_deleting_frees_full_disks_after_an_old_stream(network):
     fill_and_recover(network, 20 * MIB, "DEL", "s")
 
 
-def count_until_rejected(node, *command):
+def count_until_rejected(command):
     """Repeats a command until the node keeps its remaining space for large deletions."""
     accepted = 0
     with pytest.raises(redis.ResponseError, match="kept for large deletions"):
         while accepted < 1000:
-            node.call(*command)
+            command()
             accepted += 1
     return accepted
 
@@ -245,11 +248,13 @@ def test_deliveries_on_a_full_quota_leave_space_for_the_trim(cluster):
     while try_append(node, "s", range(number, number + 4)):
         number += 4
     # The node briefly has less space while it seals the segment that was active when it filled up.
-    deliver = ("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
-    for _ in range(20):
-        cluster.wait_until(lambda: node.try_call(*deliver), "a delivery")
-    count_until_rejected(node, *deliver)
-    count_until_rejected(node, "XACK", "s", "g", 1)
-    assert count_until_rejected(node, "DEL", "missing") >= 16
+    with client(node) as connection:
+        deliver = functools.partial(connection.xreadgroup, "g", "c", {"s": ">"}, count=1)
+        counts = []
+        cluster.wait_until(
+            lambda: counts.append(count_until_rejected(deliver)) or sum(counts) > 20, "deliveries"
+        )
+        count_until_rejected(lambda: connection.xack("s", "g", 1))
+        assert count_until_rejected(lambda: connection.delete("missing")) >= 16
     assert node.call("XTRIM", "s", "MAXLEN", 1) > 0
     cluster.wait_until(lambda: try_append(node, "s", [number + 4]), "appends work again")

@@ -125,6 +125,7 @@ def test_job_queue_reports_why_its_node_failed(examples):
 
 
 @pytest.mark.extended
+@pytest.mark.long
 def test_examples_run_in_a_package_that_depends_on_a_tagged_clone(scratch):
     """SwiftPM rejects unsafe flags in a versioned dependency, but not in a path dependency."""
     work = REPOSITORY / ".build/tagged"

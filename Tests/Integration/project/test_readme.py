@@ -66,6 +66,7 @@ def test_demo_output_matches_the_sample():
 
 
 @pytest.mark.extended
+@pytest.mark.long
 def test_demo_script_builds_without_tls():
     demo, tests = (
         shlex.split(line, comments=True) for line in snippet("Try it", "sh").splitlines()

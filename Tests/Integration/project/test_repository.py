@@ -47,11 +47,13 @@ def test_mutants_apply():
 
 @pytest.mark.extended
 @pytest.mark.linux
+@pytest.mark.long
 def test_fuzzers_find_nothing():
     run_tool("Fuzz/run.sh", 10)
 
 
 @pytest.mark.extended
 @pytest.mark.linux
+@pytest.mark.long
 def test_api_reference_builds_without_warnings():
     run_tool("Tests/Scripts/docs.sh")

@@ -62,6 +62,7 @@ def test_storage_survives_failing_calls(seeds):
 @pytest.mark.linux
 @pytest.mark.needs("valgrind")
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="the budget counts x86-64 instructions")
+@pytest.mark.long
 def test_cost_per_entry_is_within_budget():
     budget = shutil.copy(REPOSITORY / "Tests/Scripts/cost.budget", ".")
     run("logbench", "cost", "--budget", budget, "--data", "cost", timeout=1200)
