@@ -5,7 +5,7 @@
 #
 # The archive has stripped `raftlog` and `walinspect` programs with TLS and S3, shell completions,
 # manual pages and licenses. It runs without a Swift toolchain on hosts whose glibc is at least as
-# new as that of the build host. The first build takes about 15 minutes on two cores.
+# new as that of the build host. The first build takes about 10 minutes on two cores.
 set -euo pipefail
 case ${1:-} in -*) sed -n '2,/^set/s/^# \{0,1\}//p' "$0"; exit 64 ;; esac
 root=$(cd "$(dirname "$0")/../.." && pwd)
