@@ -17,7 +17,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
     package var replies: [PendingReply]
   }
 
-  /// The start of all current and future types of server entry.
+  /// Every current and future type of server entry starts with this prefix, a letter and a colon.
   private static let reservedPrefix = Bytes("\nK")
 
   package private(set) var keyspace: Keyspace
@@ -53,7 +53,9 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
       keyspace.apply(relocation, at: context.index)
     } else if let reset = try SessionReset(decoding: payload) {
       keyspace.apply(reset)
-    } else if payload.starts(with: Self.reservedPrefix) {
+    } else if payload.starts(with: Self.reservedPrefix), payload.count > 3,
+      payload[3] == UInt8(ascii: ":")
+    {
       throw FormatError(.unsupported, "the type of the entry needs a newer raftlog version")
     }
     usage.publish(keyspace)
