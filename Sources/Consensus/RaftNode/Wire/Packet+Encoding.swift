@@ -5,8 +5,25 @@ import Raft
 extension Packet {
   /// The packet in the wire format documented on `Packet`.
   package var encoded: Bytes {
-    let attached = batches.reduce(chunk.count) { $0 + $1.bytes.count }
-    var writer = ByteWriter(capacity: Self.headerBytes + 256 + attached)
+    let head = encodedHead
+    var writer = ByteWriter(capacity: head.count + attachedBytes)
+    writer.bytes(head.span)
+    forEachAttachment { writer.bytes($0.span) }
+    return writer.finish()
+  }
+
+  /// The total size of the batches and the chunk, which follow `encodedHead`.
+  package var attachedBytes: Int { batches.reduce(chunk.count) { $0 + $1.bytes.count } }
+
+  /// Passes the parts that follow `encodedHead` to `body`, in order and without copying them.
+  package func forEachAttachment(_ body: (Bytes) -> Void) {
+    for batch in batches { body(batch.bytes) }
+    if !chunk.isEmpty { body(chunk) }
+  }
+
+  /// The header and the message fields, with which `encoded` starts.
+  package var encodedHead: Bytes {
+    var writer = ByteWriter(capacity: Self.headerBytes + 256)
     writer.fill(0, count: Self.headerBytes)
     let kind = writer.message(envelope.message, chunk)
     let fields = writer.count - Self.headerBytes
@@ -17,11 +34,9 @@ extension Packet {
     writer.replace(at: 16, with: envelope.to)
     writer.replace(at: 24, with: envelope.term)
     writer.replace(at: 32, with: UInt32(fields))
-    writer.replace(at: 36, with: UInt32(attached))
+    writer.replace(at: 36, with: UInt32(attachedBytes))
     let checksum = writer.crc32c(4..<writer.count)
     writer.replace(at: 0, with: checksum)
-    for batch in batches { writer.bytes(batch.bytes.span) }
-    writer.bytes(chunk.span)
     return writer.finish()
   }
 }

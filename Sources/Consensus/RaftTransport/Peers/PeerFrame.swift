@@ -1,6 +1,7 @@
 package import LogBuffers
 import LogFormat
 package import NIOCore
+import RaftNode
 
 /// The unit of transmission on a connection between two nodes.
 ///
@@ -43,12 +44,23 @@ extension ByteBuffer {
     }
   }
 
+  /// Creates a frame for `packet`, copying its batches only once.
+  init(framing packet: Packet) {
+    let head = packet.encodedHead
+    self = ByteBufferAllocator().buffer(
+      capacity: PeerFrame.headerBytes + head.count + packet.attachedBytes)
+    writeFrameHeader(.packet, payloadBytes: head.count + packet.attachedBytes)
+    writeBytes(head.span)
+    packet.forEachAttachment { writeBytes($0.span) }
+  }
+
   private mutating func writeFrame(_ kind: PeerFrame.Kind, _ bytes: Bytes) {
-    reserveCapacity(minimumWritableBytes: PeerFrame.headerBytes + bytes.count)
-    writeInteger(UInt32(bytes.count), endianness: .little)
-    writeInteger(kind.rawValue)
-    writeRepeatingByte(0, count: 3)
-    _ = unsafe bytes.span.withUnsafeBytes { unsafe writeBytes($0) }
+    writeFrameHeader(kind, payloadBytes: bytes.count)
+    writeBytes(bytes.span)
+  }
+
+  private mutating func writeFrameHeader(_ kind: PeerFrame.Kind, payloadBytes: Int) {
+    writeInteger(UInt64(kind.rawValue) << 32 | UInt64(UInt32(payloadBytes)), endianness: .little)
   }
 }
 

@@ -46,6 +46,7 @@ package final class PeerLink: @unchecked Sendable {
   private var backoff = PeerLink.backoffMin
   /// The number of packet bytes that have not been written to the socket yet.
   private var pendingBytes = 0
+  private var needsFlush = false
   /// The last failure logged for each address, so that retries do not repeat the message.
   private var loggedFailures: [PeerAddress: String] = [:]
 
@@ -76,14 +77,12 @@ package final class PeerLink: @unchecked Sendable {
   /// - Returns: False if the packet was dropped because the link is not open or its buffer is full.
   package func send(_ packet: Packet) -> Bool {
     guard case .open(let channel) = state else { return false }
-    let bytes = packet.encoded
-    guard pendingBytes + bytes.count <= Self.pendingBytesMax || pendingBytes == 0 else {
-      return false
-    }
-    pendingBytes += bytes.count
-    let written = loop.makePromise(of: Void.self)
-    written.futureResult.whenComplete { [self] _ in pendingBytes -= bytes.count }
-    write(.packet(bytes), to: channel, written)
+    let frame = ByteBuffer(framing: packet)
+    let bytes = frame.readableBytes
+    guard pendingBytes + bytes <= Self.pendingBytesMax || pendingBytes == 0 else { return false }
+    pendingBytes += bytes
+    needsFlush = true
+    channel.write(frame).whenComplete { [self] _ in pendingBytes -= bytes }
     return true
   }
 
@@ -94,20 +93,21 @@ package final class PeerLink: @unchecked Sendable {
     // Send the identity even if the first handshake has not been answered yet, because that
     // handshake may contain an outdated identity.
     case .handshaking(let channel), .open(let channel):
-      write(.hello(delegate.hello.encoded), to: channel, nil)
-      channel.flush()
+      send(delegate.hello, on: channel)
     case .disconnected, .closed: break
     }
   }
 
-  package func flush() { if case .open(let channel) = state { channel.flush() } }
+  package func flush() {
+    guard needsFlush else { return }
+    needsFlush = false
+    if case .open(let channel) = state { channel.flush() }
+  }
 
-  private func write(
-    _ frame: PeerFrame, to channel: any Channel, _ promise: EventLoopPromise<Void>?
-  ) {
-    var buffer = channel.allocator.buffer(capacity: 0)
-    buffer.writeFrame(frame)
-    channel.write(buffer, promise: promise)
+  private func send(_ hello: Hello, on channel: any Channel) {
+    var buffer = ByteBuffer()
+    buffer.writeFrame(.hello(hello.encoded))
+    channel.writeAndFlush(buffer, promise: nil)
   }
 
   // MARK: Connecting
@@ -187,8 +187,7 @@ package final class PeerLink: @unchecked Sendable {
       return
     }
     state = .handshaking(channel)
-    write(.hello(delegate.hello.encoded), to: channel, nil)
-    channel.flush()
+    send(delegate.hello, on: channel)
     loop.scheduleTask(in: Self.handshakeTimeout) { [weak self] in
       guard let self, case .handshaking(let current) = state, current === channel else { return }
       closeConnection(reason: "the handshake timed out")
