@@ -39,7 +39,7 @@ struct SnapshotStore {
   // MARK: Taking a snapshot
 
   /// Whether a local snapshot is in progress. The next one has to wait for it.
-  var isTaking: Bool { inProgress != nil }
+  var isTaking: Bool { if case .some = inProgress { true } else { false } }
 
   /// Records that the captured state is being written.
   mutating func begin(_ info: SnapshotInfo) {

@@ -89,15 +89,11 @@ final class SnapshotCoordinator: @unchecked Sendable {
 
   /// Completes the current attempt if the node has stored or abandoned its snapshot. Then starts a
   /// new attempt if requests are queued and no attempt is in progress.
-  ///
-  /// - Parameters:
-  ///   - newestIndex: The index of the last entry in the newest stored snapshot.
-  ///   - isSaving: Whether the node is still storing a snapshot.
-  func update(newestIndex: LogIndex?, isSaving: Bool) {
-    // Wait for the save to finish even if `newestIndex` is high enough, because that index may
-    // belong to a corrupt snapshot that this attempt replaces.
-    if !isSaving, let index = current?.index {
-      if let newestIndex, newestIndex >= index {
+  func update(_ member: MemberNode) {
+    // Wait for the save to finish even if the newest snapshot is recent enough, because it may be
+    // a corrupt snapshot that this attempt replaces.
+    if let index = current?.index, !member.node.isTakingSnapshot {
+      if let newestIndex = member.node.snapshotIndex, newestIndex >= index {
         complete(.success(newestIndex))
       } else {
         complete(.failure(ReplicatedLogError(.storage, "no snapshot was stored: \(lastFailure)")))

@@ -6,7 +6,22 @@ import RaftNode
 ///
 /// One thread at a time accesses it: first the lane that opens the log, then the event loop.
 final class MemberNode: @unchecked Sendable {
-  private(set) var node: Node
+  /// The state that each event modifies. One exclusivity check covers all of it.
+  private struct Stepper: ~Copyable {
+    var node: Node
+    var postponed = Deque<NodeEvent>()
+    /// Reused by every step to avoid allocations.
+    var effects: [NodeEffect] = []
+
+    mutating func step(_ event: consuming NodeEvent, at now: Duration) -> [NodeEffect] {
+      effects.removeAll(keepingCapacity: true)
+      node.step(event, at: now, into: &effects)
+      return effects
+    }
+  }
+
+  private var stepper: Stepper
+  var node: Node { _read { yield stepper.node } }
   let applyScheduler: ApplyScheduler
   let snapshots: SnapshotCoordinator
   let membership: MembershipCoordinator
@@ -16,16 +31,16 @@ final class MemberNode: @unchecked Sendable {
   var damage = DamageTracker()
   /// The timer for `Node.deadline`.
   var timer = TimerCoalescer()
-  private var events = Deque<NodeEvent>()
-  private var isStepping = false
-  /// Reused by every step to avoid allocations.
-  private var effects: [NodeEffect] = []
+  /// True while the effects of an event are being dispatched.
+  var isStepping = false
+  /// True once the node has left the `member` stage. This is cheaper to check than the stage.
+  var isStopped = false
 
   init(
     _ node: consuming Node, applyScheduler: ApplyScheduler, snapshots: SnapshotCoordinator,
     membership: MembershipCoordinator, retention: RetentionEnforcer, archiver: Archiver?
   ) {
-    self.node = node
+    stepper = Stepper(node: node)
     self.applyScheduler = applyScheduler
     self.snapshots = snapshots
     self.membership = membership
@@ -46,35 +61,25 @@ final class MemberNode: @unchecked Sendable {
   /// See `Node.firstPinned`.
   var firstPinned: LogIndex {
     get { node.firstPinned }
-    set { node.firstPinned = newValue }
+    set { stepper.node.firstPinned = newValue }
   }
 
   /// See `Node.archiveHold`.
   var archiveHold: ArchiveHold {
     get { node.archiveHold }
-    set { node.archiveHold = newValue }
+    set { stepper.node.archiveHold = newValue }
   }
 
-  /// Queues an event.
-  ///
-  /// - Returns: True if the caller must now drain the queue with `nextEvent`, or false if a caller
-  ///   further up the stack is already doing so.
-  func enqueue(_ event: consuming NodeEvent) -> Bool {
-    events.append(event)
-    return !exchange(&isStepping, with: true)
-  }
-
-  /// Removes and returns the oldest queued event. If the queue is empty, returns nil, and the next
-  /// caller of `enqueue` becomes responsible for draining the queue.
-  func nextEvent() -> NodeEvent? {
-    if let event = events.popFirst() { return event }
-    isStepping = false
-    return nil
-  }
-
+  /// Passes an event to the node and returns its effects.
   func step(_ event: consuming NodeEvent, at now: Duration) -> [NodeEffect] {
-    effects.removeAll(keepingCapacity: true)
-    node.step(event, at: now, into: &effects)
-    return effects
+    stepper.step(event, at: now)
+  }
+
+  /// Queues an event that arrives while `isStepping` is true.
+  func postpone(_ event: consuming NodeEvent) { stepper.postponed.append(event) }
+
+  /// Passes the oldest postponed event to the node, if there is one, and returns its effects.
+  func stepPostponed(at now: @autoclosure () -> Duration) -> [NodeEffect]? {
+    stepper.postponed.popFirst().map { step($0, at: now()) }
   }
 }

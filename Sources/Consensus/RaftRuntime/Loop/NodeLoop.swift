@@ -176,14 +176,18 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   func step(_ event: consuming NodeEvent) {
     guard case .member(let member) = stage else { return }
     precondition(host.isOnLoop, "a node must be stepped on its event loop")
-    guard member.enqueue(event) else { return }
-    while let next = member.nextEvent() {
-      for effect in member.step(next, at: host.now) {
+    guard !member.isStepping else { return member.postpone(event) }
+    member.isStepping = true
+    var next: [NodeEffect]? = member.step(event, at: host.now)
+    while let effects = next.take() {
+      for effect in consume effects {
         execute(effect, member)
         // The effect may have stopped the node and its threads.
-        guard case .member = stage else { return }
+        if member.isStopped { return }
       }
+      next = member.stepPostponed(at: host.now)
     }
+    member.isStepping = false
     didDrainEvents(member)
   }
 
@@ -197,8 +201,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     // proposers with the applier, and a proposer that is registered after its entry was applied
     // misses the output.
     member.applyScheduler.applyPendingEntries(of: member)
-    member.snapshots.update(
-      newestIndex: member.node.snapshotIndex, isSaving: member.node.isTakingSnapshot)
+    member.snapshots.update(member)
     if !member.damage.pendingFindings.isEmpty { resolveFindings(member) }
     if member.scrubs.hasWaiters, !member.node.isScrubbingOrRepairing {
       member.scrubs.finish(
@@ -242,8 +245,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     case .captureSnapshot:
       // The step that publishes a snapshot can request the next one. Complete the published one
       // first, or the request would be ignored and not repeated until the retry interval is over.
-      member.snapshots.update(
-        newestIndex: member.node.snapshotIndex, isSaving: member.node.isTakingSnapshot)
+      member.snapshots.update(member)
       member.snapshots.takeAutomaticSnapshot()
     case .saveSnapshot(let header): member.snapshots.save(header)
     case .resolve(let id, let outcome): proposals.resolve(id, outcome, context: self)
@@ -395,6 +397,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     proposals.shutdown(haltReason)
     subscriptions.shutdown()
     if let member = previous.member {
+      member.isStopped = true
       member.snapshots.shutdown()
       member.scrubs.shutdown()
       member.membership.shutdown()
