@@ -51,10 +51,6 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     NameLookup.start(name) { [weak self] outcome in self?.execute { completion(outcome) } }
   }
 
-  /// Wraps a closure to avoid the reabstraction thunk that Swift allocates for a closure stored
-  /// directly in an array.
-  private struct WorkItem { let work: @Sendable () -> Void }
-
   /// Starts one thread for each essential lane, and one for the event loop unless a group is given.
   ///
   /// - Parameters:
@@ -108,7 +104,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     isShutDown.withLock { isShutDown in
       guard !isShutDown else { return false }
       let isFirst = pendingWork.withLock { items in
-        items.append(WorkItem(work: work))
+        items.append(WorkItem(run: work))
         return items.count == 1
       }
       if isFirst { loop.execute { [self] in runPendingWork() } }
@@ -121,7 +117,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
       defer { items = [] }
       return items
     }
-    for item in batch { item.work() }
+    for item in batch { item.run() }
   }
 
   package func execute(at time: Duration, _ work: @escaping @Sendable () -> Void) {

@@ -3,10 +3,14 @@ import LogStorage
 import Synchronization
 import SystemPackage
 
+/// Wraps a closure to avoid the reabstraction thunk that Swift allocates for a closure stored
+/// directly in an array.
+struct WorkItem { let run: @Sendable () -> Void }
+
 /// A thread that runs blocking work serially, in submission order, to keep it off the event loop.
 final class Worker: Sendable {
   private struct Queue {
-    var work: [@Sendable () -> Void] = []
+    var work: [WorkItem] = []
     var isStopped = false
   }
 
@@ -29,7 +33,7 @@ final class Worker: Sendable {
   /// Queues work. Returns false, and discards the work, if the worker has been stopped.
   func enqueue(_ work: @escaping @Sendable () -> Void) -> Bool {
     let isAccepted = queue.withLock { queue in
-      if !queue.isStopped { queue.work.append(work) }
+      if !queue.isStopped { queue.work.append(WorkItem(run: work)) }
       return !queue.isStopped
     }
     if isAccepted { parker.wake() }
@@ -44,7 +48,7 @@ final class Worker: Sendable {
   /// Stops accepting work. The thread finishes the queued work, calls `completion` and exits.
   func stop(completion: @escaping @Sendable () -> Void = {}) {
     queue.withLock { queue in
-      queue.work.append(completion)
+      queue.work.append(WorkItem(run: completion))
       queue.isStopped = true
     }
     parker.wake()
@@ -52,15 +56,18 @@ final class Worker: Sendable {
 
   private func run() {
     var count: UInt64 = 0
+    // The thread and the queue trade two arrays, so that neither allocates in a steady state.
+    var work: [WorkItem] = []
     while true {
-      let (work, isStopped) = queue.withLock { queue in
-        defer { queue.work.removeAll(keepingCapacity: true) }
-        return (queue.work, queue.isStopped)
+      work.removeAll(keepingCapacity: true)
+      let isStopped = queue.withLock { queue in
+        swap(&work, &queue.work)
+        return queue.isStopped
       }
       for item in work {
         count += 1
         currentItem.store(count, ordering: .relaxed)
-        item()
+        item.run()
       }
       currentItem.store(0, ordering: .relaxed)
       if work.isEmpty {
