@@ -285,13 +285,13 @@ public class ClusterNode: Service, @unchecked Sendable {
     // The common case bypasses `request`, whose closure costs several percent of the throughput.
     if tracer == nil, !Task.isCancelled, let runtime = runtime.load() {
       do {
-        return try await runtime.enqueue(payloads, options: options).sharedValue().index
+        return try await runtime.append(payloads, options: options)
       } catch {
         throw await addingCause(to: error)
       }
     }
     return try await request("append") { (runtime) throws(ReplicatedLogError) in
-      try await runtime.enqueue(payloads, options: options).sharedValue().index
+      try await runtime.append(payloads, options: options)
     }
   }
 }

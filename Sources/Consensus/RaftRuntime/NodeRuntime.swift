@@ -111,6 +111,13 @@ package final class NodeRuntime: Sendable {
     return reply
   }
 
+  /// Proposes entries atomically and returns the index of the last one once it is committed.
+  package func append(_ payloads: [Bytes], options: ProposalOptions)
+    async throws(ReplicatedLogError) -> LogIndex
+  {
+    try await enqueue(payloads, options: options).value().index
+  }
+
   /// Proposes a command. The waiter's output type must be that of the node's state machine.
   @unsafe package func perform(
     _ command: Bytes, options: ProposalOptions, for waiter: AnyProposalWaiter

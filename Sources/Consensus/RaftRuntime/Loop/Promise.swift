@@ -19,7 +19,9 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
 
   private struct State {
     var outcome: Outcome?
-    var waiters: [Waiter] = []
+    /// Most promises have one waiter, which is stored without an allocation.
+    var firstWaiter: Waiter?
+    var otherWaiters: [Waiter] = []
     var lastWaiterID: UInt64 = 0
   }
 
@@ -35,14 +37,14 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
   func fail(_ error: Failure) { complete(.failure(error)) }
 
   package func complete(_ outcome: Outcome) {
-    let waiters = state.withLock { state -> [Waiter]? in
+    let waiters = state.withLock { state -> (first: Waiter?, others: [Waiter])? in
       guard state.outcome == nil else { return nil }
       state.outcome = outcome
-      defer { state.waiters = [] }
-      return state.waiters
+      return (state.firstWaiter.take(), exchange(&state.otherWaiters, with: []))
     }
     guard let waiters else { return }
-    for waiter in waiters { unsafe waiter.continuation.resume(returning: outcome) }
+    unsafe waiters.first?.continuation.resume(returning: outcome)
+    for waiter in waiters.others { unsafe waiter.continuation.resume(returning: outcome) }
     onCompletion?(outcome)
   }
 
@@ -71,7 +73,12 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
     await unsafe withUnsafeContinuation { continuation in
       let outcome = state.withLock { state in
         if state.outcome == nil {
-          unsafe state.waiters.append(Waiter(id: id, continuation: continuation))
+          let waiter = unsafe Waiter(id: id, continuation: continuation)
+          if state.firstWaiter == nil {
+            state.firstWaiter = waiter
+          } else {
+            state.otherWaiters.append(waiter)
+          }
         }
         return state.outcome
       }
@@ -83,7 +90,8 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
 
   private func cancelWaiter(_ id: UInt64) {
     let waiter = state.withLock { state in
-      state.waiters.firstIndex { $0.id == id }.map { state.waiters.remove(at: $0) }
+      if state.firstWaiter?.id == id { return state.firstWaiter.take() }
+      return state.otherWaiters.firstIndex { $0.id == id }.map { state.otherWaiters.remove(at: $0) }
     }
     unsafe waiter?.continuation.resume(returning: nil)
   }
