@@ -65,7 +65,11 @@ final class ProposalPipeline: @unchecked Sendable {
       switch batching.wait(at: host.now) {
       case .ready: (countMin, deadline) = (1, nil)
       case .requests(let count, let end): (countMin, deadline) = (count, end)
-      case .pacing(let end): (countMin, deadline) = (.max, end)
+      case .pacing(let end):
+        // Set no timer until a proposal arrives. A lone client sends none while it waits.
+        queue.rearm()
+        guard queue.count > 0 else { return }
+        (countMin, deadline) = (.max, end)
       // Return without calling `queue.rearm`. Nothing can be proposed until a batch completes, so
       // new proposals do not need to wake the event loop.
       case .capacity: return
