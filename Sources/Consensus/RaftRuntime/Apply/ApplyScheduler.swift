@@ -22,9 +22,6 @@ final class ApplyScheduler: @unchecked Sendable {
   private struct ReadFailure: Error { let error: LogError }
 
   private static let batchBytesMax = 1 << 20
-  /// The minimum time between the starts of two batches, unless a local request is waiting for an
-  /// unapplied entry. Each batch wakes two threads, so fewer and larger batches use less CPU time.
-  private static let batchInterval = Duration.milliseconds(3)
   private static let readRetryDelay = Duration.seconds(1)
   /// How long a request waits for the repair of an entry that blocks the state machine.
   private static let repairWait = Duration.seconds(5)
@@ -39,7 +36,14 @@ final class ApplyScheduler: @unchecked Sendable {
   private var awaitedIndex: LogIndex = 0
   /// The earliest time at which the next batch may start, unless it is expedited.
   private var nextBatchTime = Duration.zero
+  /// The value of `target` when the last batch started. A size limit may have ended it earlier.
+  private var batchTarget: LogIndex = 0
   private var isTimerScheduled = false
+
+  /// The minimum time between the starts of two batches, unless a local request is waiting for an
+  /// unapplied entry or the last batch was full. Each batch wakes two threads, so fewer and larger
+  /// batches use less CPU time.
+  private let batchInterval: Duration
 
   private let applier: Applier
   private let host: any NodeHost
@@ -54,6 +58,8 @@ final class ApplyScheduler: @unchecked Sendable {
     willApply: (@Sendable ([StoredBatch]) -> Void)?
   ) {
     target = applied
+    // The readers of a plain log do not wait for its state machine, which only tracks retention.
+    batchInterval = .milliseconds(applier.kind == .log ? 10 : 3)
     self.applier = applier
     self.host = host
     self.io = io
@@ -75,14 +81,16 @@ final class ApplyScheduler: @unchecked Sendable {
   func applyPendingEntries(of member: MemberNode) {
     let applied = member.node.applied
     guard state == .idle, applied < target else { return }
-    guard awaitedIndex > applied || host.now >= nextBatchTime else { return scheduleBatch() }
-    nextBatchTime = host.now + Self.batchInterval
+    guard max(awaitedIndex, batchTarget) > applied || host.now >= nextBatchTime else {
+      return scheduleBatch()
+    }
+    nextBatchTime = host.now + batchInterval
     // `entries` returns nil while a snapshot is replacing the entries.
     guard
       let source = member.node.entries(
         from: applied + 1, through: target, bytesMax: Self.batchBytesMax)
     else { return }
-    state = .applying
+    (state, batchTarget) = (.applying, target)
     // Call the host directly, because `NodeIO.run` would allocate two more closures per batch.
     host.execute(on: .stateMachine) { [self] in
       let start = host.now
