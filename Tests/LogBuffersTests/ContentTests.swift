@@ -40,19 +40,6 @@ struct ContentTests {
     #expect(Bytes().isZero)
   }
 
-  @Test func firstNonZeroReturnsOffsetOfFirstNonZeroByte() {
-    #expect(Bytes().span.firstNonZero == nil)
-    #expect(Bytes([UInt8](repeating: 0, count: 9000)).span.firstNonZero == nil)
-    for offset in [0, 1, 7, 8, 4095, 4096, 4097, 8191, 8192, 8999] {
-      var array = [UInt8](repeating: 0, count: 9000)
-      array[offset] = 1
-      #expect(Bytes(array).span.firstNonZero == offset)
-      // A later nonzero byte does not change the result.
-      array[8999] = 1
-      #expect(Bytes(array).span.firstNonZero == offset)
-    }
-  }
-
   @Test func blockCountsDistinguishZeroOneAndTwoSetBits() {
     var array = [UInt8](repeating: 0, count: 4 * 512)
     array[512 + 511] = 0x40

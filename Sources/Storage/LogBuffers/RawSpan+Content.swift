@@ -66,21 +66,6 @@ extension RawSpan {
     }
     return true
   }
-
-  /// The offset of the first nonzero byte, or `nil` if all bytes are zero.
-  package var firstNonZero: Int? {
-    var offset = 0
-    while offset < byteCount {
-      let end = min(offset + 4096, byteCount)
-      if !extracting(offset..<end).isZero {
-        for i in offset..<end where unsafe unsafeLoad(fromByteOffset: i, as: UInt8.self) != 0 {
-          return i
-        }
-      }
-      offset = end
-    }
-    return nil
-  }
 }
 
 // MARK: Text

@@ -63,8 +63,6 @@ package struct RepairExplorer {
     case lastSegmentMissing
     /// Deletes or corrupts both copies of the manifest.
     case manifestsMissing, manifestsCorrupt
-
-    var affectsManifests: Bool { self == .manifestsMissing || self == .manifestsCorrupt }
   }
 
   /// An uninterrupted repair, which serves as the reference for interrupted repairs.
