@@ -13,17 +13,13 @@ scratch=$root/.build-release
 mkdir -p "${1:-$scratch}"
 output=$(cd "${1:-$scratch}" && pwd)
 cd "$root"
-Tests/setup.sh release
 
 programs=(raftlog walinspect)
-for program in "${programs[@]}"; do
-  swift build -c release --static-swift-stdlib --traits S3 --product "$program" \
-    --scratch-path "$scratch" -debug-info-format none >&2
-done
+Tests/Scripts/install.sh "$scratch/bin" --traits S3
 swift build --package-path "$scratch/checkouts/swift-argument-parser" --product generate-manual \
   --scratch-path "$scratch/manual" -debug-info-format none >&2
 
-name=raftlog-$("$scratch/release/raftlog" --version)-linux-$(uname -m)
+name=raftlog-$("$scratch/bin/raftlog" --version)-linux-$(uname -m)
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 umask 022
@@ -31,7 +27,7 @@ mkdir -p "$stage/$name" && cd "$stage/$name"
 mkdir -p bin share/{man/man1,doc/raftlog,bash-completion/completions,zsh/site-functions} \
   share/fish/vendor_completions.d
 for program in "${programs[@]}"; do
-  install --strip "$scratch/release/$program" bin/
+  install --strip "$scratch/bin/$program" bin/
   completion=("bin/$program" --generate-completion-script)
   "${completion[@]}" bash >"share/bash-completion/completions/$program"
   "${completion[@]}" zsh >"share/zsh/site-functions/_$program"

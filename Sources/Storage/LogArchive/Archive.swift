@@ -40,7 +40,7 @@ public struct Archive: Sendable {
         throw ArchiveError(
           .invalidLocation,
           "this program was built without support for s3:// locations; rebuild it with "
-            + "`swift build -c release --traits S3`, or enable the trait S3 of the dependency")
+            + "`--traits S3`, or enable the trait S3 of the dependency")
       #endif
     }
     let path = url.hasPrefix("file:///") ? String(url.dropFirst("file://".count)) : url

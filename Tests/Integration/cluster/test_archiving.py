@@ -49,7 +49,7 @@ def test_archive_catches_up_after_an_outage_and_a_failover(cluster, store):
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--archive=s3://key:secret@bucket"], "`swift build -c release --traits S3`"),
+        (["--archive=s3://key:secret@bucket"], "`--traits S3`"),
         (["--archive=gs://key:secret@bucket"], "gs://, which is not supported"),
         (["--archive-every=1s"], "archive-every needs an archive"),
         (["--archive=a", "--archive-every=2d"], "from 1 millisecond to 1 day"),

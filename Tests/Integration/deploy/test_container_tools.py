@@ -116,7 +116,7 @@ def test_image_runs_the_programs_as_an_ordinary_user(scratch):
         "install -D /etc/debian_version /etc/ssl/certs/ca-certificates.crt; esac",
         "swift": "test -f Package.swift -a -d Sources -a -d Tests -a ! -e .git -a ! -e Docs && "
         'echo "$*" | grep -qe "--traits S3" && '
-        "mkdir -p .build/release && cp /built/* .build/release",
+        "mkdir -p .build-release/release && cp /built/* .build-release/release",
     }
     for name, script in stand_ins.items():
         Path(name).write_text(f"#!/bin/sh\n{script}\n")

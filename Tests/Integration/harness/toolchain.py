@@ -14,12 +14,12 @@ _ENVIRONMENT = dict(os.environ)
 SHARED_BUILD = ["-c", "release", "--scratch-path", REPOSITORY / ".build"]
 
 
-def run_tool(*command, env=None, **options):
+def run_tool(*command, env=None, cwd=REPOSITORY, **options):
     """Runs a command in the checkout, as the user who started the tests."""
     __tracebackhide__ = True
     runner = run_as_root if STARTED_BY_ROOT else run
     env = {**_ENVIRONMENT, **(env or {})}
-    return runner(*command, cwd=REPOSITORY, env=env, timeout=3600, **options)
+    return runner(*command, cwd=cwd, env=env, timeout=3600, **options)
 
 
 def copy_built(path):

@@ -2,7 +2,9 @@
 
 import re
 import shlex
+import shutil
 import socket
+import sys
 from pathlib import Path
 
 import pytest
@@ -80,11 +82,37 @@ def test_demo_script_builds_without_tls():
     run(program, "demo")
 
 
-def test_install(scratch):
+def install(home, **options):
     script = re.sub(r"~|\$HOME", "/home-directory", snippet("Install", "sh"))
-    run_tool(*bash(script.replace("/home-directory", str(scratch))))
-    run(scratch / ".local/bin/raftlog", "append", "--data", "log", input="line\n")
-    run(scratch / ".local/bin/walinspect", "verify", "log")
+    run_tool(*bash(script.replace("/home-directory", str(home))), **options)
+    run(home / ".local/bin/raftlog", "append", "--data", "log", input="line\n")
+    run(home / ".local/bin/walinspect", "verify", "log")
+
+
+@pytest.mark.extended
+@pytest.mark.long
+def test_install(scratch):
+    install(scratch)
+    if sys.platform == "linux":
+        assert "libswift" not in run("ldd", scratch / ".local/bin/raftlog").stdout
+
+
+def test_install_without_compiling(scratch):
+    """Runs the commands in a copy of the scripts. A stand-in for `swift` supplies the programs."""
+    checkout = scratch / "a checkout"
+    (checkout / "Tests/Scripts").mkdir(parents=True)
+    for path in ("Tests/setup.sh", "Tests/Scripts/install.sh"):
+        shutil.copy(REPOSITORY / path, checkout / path)
+    swift = scratch / "toolchain/swift"
+    swift.parent.mkdir()
+    swift.write_text(
+        f"""#!/usr/bin/env bash
+        while [ "$1" != --scratch-path ]; do shift; done
+        mkdir -p "$2/release" && cp "{Path(shutil.which("raftlog")).parent}/${{!#}}" "$2/release"
+        """
+    )
+    swift.chmod(0o755)
+    install(scratch, cwd=checkout, env={"PATH": f"{swift.parent}:/usr/bin:/bin"})
 
 
 @pytest.mark.needs("redis-cli")
