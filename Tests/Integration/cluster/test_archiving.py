@@ -6,7 +6,7 @@ import time
 import pytest
 
 from harness.cluster import client_addresses
-from harness.process import Exit, process_status, raftlog
+from harness.process import Exit, process_status, raftlog, run
 
 
 def wait_until_archived(cluster):
@@ -58,6 +58,16 @@ def test_archive_catches_up_after_an_outage_and_a_failover(cluster, store):
 def test_invalid_setting_is_a_usage_error(arguments, message):
     error = raftlog("serve", "--data=data", *arguments, status=Exit.USAGE).stderr
     assert message in " ".join(error.split()) and "secret" not in error
+
+
+@pytest.mark.parametrize(
+    ("data", "archive"),
+    [("data", "data/a"), ("data", "link/a/b"), ("link", "data/a"), ("link/new", "data/new/a")],
+)
+def test_archive_inside_the_data_directory_is_rejected(data, archive):
+    run("ln", "-s", "data", "link")
+    error = raftlog("serve", f"--data={data}", f"--archive={archive}", status=Exit.USAGE).stderr
+    assert "is part of the data directory" in " ".join(error.split())
 
 
 @pytest.mark.extended

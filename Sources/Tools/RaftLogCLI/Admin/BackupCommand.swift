@@ -74,8 +74,19 @@ extension Archive {
   /// Creates an archive, unless it would be lost together with a data directory.
   init(url: String, outside dataDirectory: String) throws(ArchiveError) {
     try self.init(url: url)
+    // `realpath` would fail, because neither directory needs to exist yet.
+    func resolved(_ url: URL, linksMax: Int = 8) -> URL {
+      url.standardizedFileURL.pathComponents.dropFirst().reduce(URL(fileURLWithPath: "/")) {
+        let next = $0.appendingPathComponent($1)
+        guard linksMax > 0,
+          let target = try? FileManager.default.destinationOfSymbolicLink(atPath: next.path)
+        else { return next }
+        let path = target.hasPrefix("/") ? target : "\($0.path)/\(target)"
+        return resolved(URL(fileURLWithPath: path), linksMax: linksMax - 1)
+      }
+    }
     func components(_ path: String) -> [String] {
-      URL(fileURLWithPath: path).standardizedFileURL.pathComponents
+      resolved(URL(fileURLWithPath: path)).pathComponents
     }
     guard store is DirectoryArchiveStore,
       components(store.location).starts(with: components(dataDirectory))
