@@ -53,6 +53,17 @@ import Testing
     }
   }
 
+  @Test func backlogIsAppliedWithoutPausingBetweenBatches() async throws {
+    // A batch that is read from disk ends with its segment. Pauses would add up to over 500 ms.
+    let last = try await cluster.run { try await append(1...800).last! }
+    let follower = try cluster.follower()
+    cluster.advance(by: .seconds(1))
+    try cluster.restart(follower)
+    cluster.advance(by: .milliseconds(200))
+    let status = try #require(try await cluster.run { try await cluster[follower].status() })
+    #expect(status.snapshot?.index ?? 0 == 0 && status.applied >= last)
+  }
+
   @Test func oneOfConcurrentConditionalAppendsSucceeds() async throws {
     try await cluster.run {
       let attempts = (0..<6).map { value in
