@@ -58,7 +58,7 @@ final class ApplyScheduler: @unchecked Sendable {
     willApply: (@Sendable ([StoredBatch]) -> Void)?
   ) {
     target = applied
-    // The readers of a plain log do not wait for its state machine, which only tracks retention.
+    // A plain log serves pages without its state machine, which only tracks retention.
     batchInterval = .milliseconds(applier.kind == .log ? 10 : 3)
     self.applier = applier
     self.host = host

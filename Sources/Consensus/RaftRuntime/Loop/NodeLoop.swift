@@ -197,6 +197,9 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     // Write the snapshot at full speed if disk space is low, because compaction cannot free space
     // until the snapshot is complete.
     if member.node.isTakingSnapshot { io.setThrottling(!member.node.isLowOnSpace) }
+    if let index = leaderReadyIndex, member.applyScheduler.target >= index {
+      member.applyScheduler.expedite(through: index)
+    }
     // Apply entries only after all effects have been dispatched. The `resolve` effects register
     // proposers with the applier, and a proposer that is registered after its entry was applied
     // misses the output.
