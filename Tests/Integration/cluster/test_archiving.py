@@ -62,10 +62,16 @@ def test_invalid_setting_is_a_usage_error(arguments, message):
 
 @pytest.mark.parametrize(
     ("data", "archive"),
-    [("data", "data/a"), ("data", "link/a/b"), ("link", "data/a"), ("link/new", "data/new/a")],
+    [
+        ("data", "data/a"),
+        ("data", "link/a/b"),
+        ("link", "data/a"),
+        ("link/new", "data/new/a"),
+        ("data", "other/self/../data/a"),
+    ],
 )
 def test_archive_inside_the_data_directory_is_rejected(data, archive):
-    run("ln", "-s", "data", "link")
+    run("sh", "-c", "ln -s data link && mkdir other && ln -s ../other other/self")
     error = raftlog("serve", f"--data={data}", f"--archive={archive}", status=Exit.USAGE).stderr
     assert "is part of the data directory" in " ".join(error.split())
 

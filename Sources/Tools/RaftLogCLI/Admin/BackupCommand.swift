@@ -74,26 +74,35 @@ extension Archive {
   /// Creates an archive, unless it would be lost together with a data directory.
   init(url: String, outside dataDirectory: String) throws(ArchiveError) {
     try self.init(url: url)
-    // `realpath` would fail, because neither directory needs to exist yet.
-    func resolved(_ url: URL, linksMax: Int = 8) -> URL {
-      url.standardizedFileURL.pathComponents.dropFirst().reduce(URL(fileURLWithPath: "/")) {
-        let next = $0.appendingPathComponent($1)
-        guard linksMax > 0,
-          let target = try? FileManager.default.destinationOfSymbolicLink(atPath: next.path)
-        else { return next }
-        let path = target.hasPrefix("/") ? target : "\($0.path)/\(target)"
-        return resolved(URL(fileURLWithPath: path), linksMax: linksMax - 1)
-      }
-    }
-    func components(_ path: String) -> [String] {
-      resolved(URL(fileURLWithPath: path)).pathComponents
-    }
     guard store is DirectoryArchiveStore,
-      components(store.location).starts(with: components(dataDirectory))
+      resolvedComponents(of: store.location).starts(with: resolvedComponents(of: dataDirectory))
     else { return }
     throw ArchiveError(
       .invalidLocation,
       "\(store.location) is part of the data directory \(dataDirectory); keep the archive on "
         + "other storage")
   }
+}
+
+/// Resolves symbolic links, `.` and `..` like `realpath`, but the path does not need to exist.
+private func resolvedComponents(of path: String) -> [Substring] {
+  let files = FileManager.default
+  let absolute = path.hasPrefix("/") ? path : "\(files.currentDirectoryPath)/\(path)"
+  var remaining = Array(absolute.split(separator: "/").reversed())
+  var resolved: [Substring] = []
+  // Linux follows at most this many links, so a path with more cannot be opened.
+  var linksLeft = 40
+  while let name = remaining.popLast() {
+    let current = "/" + (resolved + [name]).joined(separator: "/")
+    if name == ".." {
+      _ = resolved.popLast()
+    } else if linksLeft > 0, let target = try? files.destinationOfSymbolicLink(atPath: current) {
+      linksLeft -= 1
+      if target.hasPrefix("/") { resolved = [] }
+      remaining += target.split(separator: "/").reversed()
+    } else if name != "." {
+      resolved.append(name)
+    }
+  }
+  return resolved
 }
