@@ -41,7 +41,9 @@ struct Raftlog: ParsableCommand {
 
 /// The `--data` option of commands that access a log directly.
 struct DataOptions: ParsableArguments {
-  @Option(name: .customLong("data"), help: .init("The data directory.", valueName: "directory"))
+  @Option(
+    name: .customLong("data"), help: .init("The data directory.", valueName: "directory"),
+    completion: .directory)
   var path: String
 
   func validate() throws {

@@ -146,6 +146,8 @@ def test_release_archive_runs_the_demo_in_a_minimal_debian_root(scratch):
         raftlog demo; raftlog append --data /tmp/log </etc/passwd; walinspect verify /tmp/log
         raftlog backup --data /tmp/log --to s3://bucket 2>&1 | grep AWS_ACCESS_KEY_ID
         . /usr/local/share/bash-completion/completions/raftlog; complete -p raftlog
+        cd /usr; COMP_WORDS=(raftlog read --data sh) COMP_CWORD=3 COMP_LINE="raftlog read --data sh"
+        COMP_POINT=${#COMP_LINE}; _raftlog raftlog sh --data || true; test "$COMPREPLY" = share
         grep -c archive-every /usr/local/share/man/man1/raftlog-serve.1"""
     enter = 'mount -t proc proc "$0/proc" && exec chroot --userspec=10001:10001 "$0" bash -c "$1"'
     try:

@@ -16,10 +16,10 @@ struct Diff: InspectCommand {
       damage. Exit status: 0 the common range is equal; 1 the logs differ.
       """)
 
-  @Argument(help: "The first log directory or segment file.")
+  @Argument(help: "The first log directory or segment file.", completion: .directory)
   var a: String
 
-  @Argument(help: "The second log directory or segment file.")
+  @Argument(help: "The second log directory or segment file.", completion: .directory)
   var b: String
 
   @Flag(help: "Print one JSON object per line, each with a `format` field.")

@@ -5,7 +5,8 @@ import RaftLogToolSupport
 struct CommonOptions: ParsableArguments {
   @Argument(
     help:
-      "A log directory or a single segment file. `ls`, `verify` and `dump` also accept an archive.")
+      "A log directory or a single segment file. `ls`, `verify` and `dump` also accept an archive.",
+    completion: .file())
   var path: String
 
   @Flag(help: "Print one JSON object per line, each with a `format` field.")

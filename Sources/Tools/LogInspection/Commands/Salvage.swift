@@ -33,7 +33,9 @@ struct Salvage: InspectCommand {
 
   @OptionGroup var options: CommonOptions
 
-  @Option(help: "The output file, which must not exist, or - for standard output.")
+  @Option(
+    help: "The output file, which must not exist, or - for standard output.", completion: .directory
+  )
   var to: String
 
   func validate() throws {

@@ -30,14 +30,17 @@ struct ConnectionOptions: ParsableArguments {
   var adminPassword: String?
 
   @Option(
-    help: .init("Use TLS, and verify the nodes with this CA certificate (PEM).", valueName: "file"))
+    help: .init("Use TLS, and verify the nodes with this CA certificate (PEM).", valueName: "file"),
+    completion: .file())
   var tlsCa: String?
 
   @Option(
-    help: .init("A client certificate (PEM), for nodes with --tls-client-ca.", valueName: "file"))
+    help: .init("A client certificate (PEM), for nodes with --tls-client-ca.", valueName: "file"),
+    completion: .file())
   var tlsCert: String?
 
-  @Option(help: .init("The private key for --tls-cert (PEM).", valueName: "file"))
+  @Option(
+    help: .init("The private key for --tls-cert (PEM).", valueName: "file"), completion: .file())
   var tlsKey: String?
 
   fileprivate var addresses: [(host: String, port: Int)] {

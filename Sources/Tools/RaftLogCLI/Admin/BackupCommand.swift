@@ -23,7 +23,9 @@ struct BackupCommand: ParsableCommand {
 
   @OptionGroup var data: DataOptions
 
-  @Option(help: .init("The archive: a directory or s3://BUCKET/PREFIX.", valueName: "url"))
+  @Option(
+    help: .init("The archive: a directory or s3://BUCKET/PREFIX.", valueName: "url"),
+    completion: .directory)
   var to: String
 
   @Option(

@@ -52,7 +52,7 @@ struct RecoverQuorum: ParsableCommand {
       """
       The data directory to create for the new cluster. It must not exist. Without this option, \
       the command is a dry run.
-      """, valueName: "directory"))
+      """, valueName: "directory"), completion: .directory)
   var into: String?
 
   @Option(

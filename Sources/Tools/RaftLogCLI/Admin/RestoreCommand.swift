@@ -26,7 +26,9 @@ struct RestoreCommand: ParsableCommand {
       clients cannot write to both clusters.
       """)
 
-  @Option(help: .init("The archive: a directory or s3://BUCKET/PREFIX.", valueName: "url"))
+  @Option(
+    help: .init("The archive: a directory or s3://BUCKET/PREFIX.", valueName: "url"),
+    completion: .directory)
   var from: String
 
   @OptionGroup var data: DataOptions

@@ -22,7 +22,9 @@ struct Demo: ParsableCommand {
   @Option(help: "The number of lines to append. (default: all lines of --input, or 100000)")
   var entries: Int?
 
-  @Option(help: "A file of lines (up to 1 MiB each), repeated as needed to reach --entries.")
+  @Option(
+    help: "A file of lines (up to 1 MiB each), repeated as needed to reach --entries.",
+    completion: .file())
   var input: String?
 
   @Flag(help: "Keep the data directories for inspection.")

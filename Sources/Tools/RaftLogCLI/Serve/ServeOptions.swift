@@ -6,7 +6,9 @@ struct ServeOptions: ParsableArguments {
   @Option(help: "This node's ID, a positive integer. Required with --peers.")
   var id: String?
 
-  @Option(help: .init("This node's data directory. Required.", valueName: "directory"))
+  @Option(
+    help: .init("This node's data directory. Required.", valueName: "directory"),
+    completion: .directory)
   var data: String?
 
   @Option(
@@ -128,7 +130,7 @@ struct ServeOptions: ParsableArguments {
       """
       Archive committed entries and snapshots continuously, for `raftlog restore`. Use a directory \
       that all nodes share, or s3://BUCKET/PREFIX. (default: no archive)
-      """, valueName: "url"))
+      """, valueName: "url"), completion: .directory)
   var archive: String?
 
   @Option(
@@ -184,14 +186,17 @@ struct ServeOptions: ParsableArguments {
 
   @Option(
     help: .init(
-      "This node's certificate (PEM). Enables TLS for peers and clients.", valueName: "file"))
+      "This node's certificate (PEM). Enables TLS for peers and clients.", valueName: "file"),
+    completion: .file())
   var tlsCert: String?
 
-  @Option(help: .init("The private key for --tls-cert (PEM).", valueName: "file"))
+  @Option(
+    help: .init("The private key for --tls-cert (PEM).", valueName: "file"), completion: .file())
   var tlsKey: String?
 
   @Option(
-    help: .init("The CA certificate that signs all node certificates (PEM).", valueName: "file"))
+    help: .init("The CA certificate that signs all node certificates (PEM).", valueName: "file"),
+    completion: .file())
   var tlsCa: String?
 
   @Option(
@@ -199,7 +204,7 @@ struct ServeOptions: ParsableArguments {
       """
       Require clients to present a certificate of this CA or of --tls-ca (PEM). Certificates of \
       this CA cannot act as peers.
-      """, valueName: "file"))
+      """, valueName: "file"), completion: .file())
   var tlsClientCa: String?
 
   @Flag(
@@ -212,13 +217,18 @@ struct ServeOptions: ParsableArguments {
   @Option(
     help: .init(
       "The lowest level to log: trace, debug, info, notice, warning, error or critical. (default: info)",
-      valueName: "level"))
+      valueName: "level"),
+    completion: .list(["trace", "debug", "info", "notice", "warning", "error", "critical"]))
   var logLevel: String?
 
-  @Option(help: .init("The format of log messages. (default: text)", valueName: "text|json"))
+  @Option(
+    help: .init("The format of log messages. (default: text)", valueName: "text|json"),
+    completion: .list(["text", "json"]))
   var logFormat: String?
 
-  @Option(help: .init("A file of settings, one RAFTLOG_NAME=value per line.", valueName: "file"))
+  @Option(
+    help: .init("A file of settings, one RAFTLOG_NAME=value per line.", valueName: "file"),
+    completion: .file())
   var config: String?
 
   /// The settings that were specified on the command line.
