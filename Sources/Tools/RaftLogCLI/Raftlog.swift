@@ -14,6 +14,7 @@ struct Raftlog: ParsableCommand {
     discussion: """
       Exit status:
          0  success
+         1  `status` found a node that is unreachable or not ready
          2  corrupt data
          3  a segment, the manifest or an archived object is lost
          4  unsupported format, or the directory belongs to another cluster
