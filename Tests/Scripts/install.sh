@@ -37,11 +37,11 @@ while [ $# -gt 0 ]; do
 done
 [ -n "$destination" ] || fail "name the directory to install in"
 
+"$root/Tests/setup.sh" $setup
 if ! mkdir -p "$destination" || [ ! -w "$destination" ]; then
   echo "cannot write to $destination; install in a directory such as ~/.local/bin" >&2
   exit 73
 fi
-"$root/Tests/setup.sh" $setup
 for program in "${programs[@]}"; do
   swift build --package-path "$root" --scratch-path "$scratch" "${options[@]}" \
     --product "$program" >&2

@@ -35,12 +35,17 @@ for program in "${programs[@]}"; do
   "$scratch/manual/debug/generate-manual" "$PWD/bin/$program" --multi-page \
     --output-directory share/man/man1
 done
+# The generator writes empty lines, which mdoc rejects, and a placeholder for the exit statuses.
+sed -i 's/^$/.Pp/; /^\.Sh "EXIT STATUS"$/d; /^\.Ex -std$/d' share/man/man1/*.1
 # The generator names a subcommand's page `raftlog.serve`, but `man raftlog serve` needs a hyphen.
 for page in share/man/man1/*.*.1; do
   stem=$(basename "$page" .1)
   ln -s "$stem.1" "share/man/man1/${stem//./-}.1"
 done
 install -m 644 "$root"/{README.md,CHANGELOG.md,LICENSE} share/doc/raftlog/
+while read -r file; do install -D -m 644 "$root/$file" "share/doc/raftlog/$file"; done < <(
+  cd "$root" && find Docs -name '*.md' -not -path '*/.*'
+)
 # The programs contain code from their dependencies.
 for file in "$scratch"/checkouts/*/{LICENSE,NOTICE}*; do
   [ ! -f "$file" ] || install -D -m 644 "$file" "share/doc/raftlog/licenses/${file#*/checkouts/}"
