@@ -40,6 +40,7 @@ def adapt(command, node, first=None, **values):
         "10.0.0.1:6379": first.client_address,
         "2=10.0.0.2:7001": node.member,
         "10.0.0.2:6379": node.client_address,
+        "--config security.env": "",  # The nodes of the test use loopback addresses.
         "--id 2": f"--id {node.id}",
         "5820": values.get("index"),
         "2026-03-01T14:30:00Z": values.get("time"),
