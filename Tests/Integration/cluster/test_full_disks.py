@@ -3,6 +3,7 @@
 import contextlib
 import errno
 import os
+import signal
 
 import pytest
 import redis
@@ -51,11 +52,16 @@ def test_cluster_restarts_and_deletes_after_another_process_filled_the_disks(net
             lambda key=key: network[1].try_call("SET", key, os.urandom(VALUE_BYTES)), "a write"
         )
     network.converge()
+    # A running node could release space before the disk is full, and the ballast would take it.
+    for node in network:
+        node.process.send_signal(signal.SIGSTOP)
     for node in network:
         with open(node.volume / "ballast", "wb", buffering=0) as ballast:
             with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
                 while True:
                     ballast.write(bytes(1 << 20))
+    for node in network:
+        node.process.send_signal(signal.SIGCONT)
     wait_for_metric(network, 1)
     for node in network:
         node.kill()
