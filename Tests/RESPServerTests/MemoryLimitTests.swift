@@ -6,6 +6,7 @@ import RESPKeyspace
 import RESPServer
 import RaftLog
 import RaftLogTesting
+import Synchronization
 import Testing
 
 /// Tests `maxmemory` and the memory budget of the clients on a simulated cluster.
@@ -17,13 +18,18 @@ import Testing
   private let cluster: TestCluster<ReplicatedStateMachine<KeyspaceMachine>>
   private var services: [NodeID: ClientService] = [:]
   private var options = ServerOptions(host: "", port: 0)
+  private let limits = Limits()
 
-  /// Node 3 has the lowest limit, and node 1 has none.
+  /// The limits with which the nodes start. Node 3 has the lowest, and node 1 has none.
+  private final class Limits: Sendable {
+    let bytes = Mutex<[NodeID: Int]>([2: 1 << 30, 3: MemoryLimitTests.limit])
+  }
+
   init() throws {
-    cluster = try TestCluster {
+    cluster = try TestCluster { [limits] in
       var configuration = $0
       configuration.requestTimeout = .zero
-      configuration.options.stateBytesMax = [2: 1 << 30, 3: Self.limit][configuration.id]
+      configuration.options.stateBytesMax = limits.bytes.withLock { $0 }[configuration.id]
       return ReplicatedStateMachine(configuration: configuration)
     }
     _ = try cluster.leader()
@@ -76,6 +82,19 @@ import Testing
     cluster.advance(by: .seconds(2))
     let results = try clients.map(replies)
     #expect(results.count { $0 == "+OK\r\n" } == 17 && results.count { $0 == Self.oom } == 63)
+  }
+
+  @Test func waitingWritesResumeWhenTheLimitDisappears() throws {
+    limits.bytes.withLock { $0 = [:] }
+    try cluster.restart(2)
+    cluster.advance(by: .seconds(2))
+    #expect(try call("SET a 1") == "+OK\r\n")
+    // Without a majority, the first write stays in flight and the others wait for it.
+    for node: NodeID in [2, 3] { cluster.kill(node) }
+    let clients = try (10..<20).map { try send("SET k\($0) \(Self.value)\r\n", to: 1) }
+    try cluster.restart(3)
+    cluster.advance(by: .seconds(10))
+    #expect(try clients.dropFirst().map(replies).allSatisfy { $0 == "+OK\r\n" })
   }
 
   @Test func readsAndDeletionsWorkAndWritesResume() throws {

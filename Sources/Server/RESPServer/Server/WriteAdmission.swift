@@ -86,8 +86,9 @@ final class WriteAdmission: @unchecked Sendable {
   func release(_ bytes: Int, isOutcomeUnknown: Bool) {
     reservedBytes -= bytes
     if isOutcomeUnknown { usage = nil }
-    while !waiters.isEmpty, let limit {
-      let available = available(below: limit)
+    while !waiters.isEmpty {
+      // The limit can disappear while writes wait, if the peer that had it restarts or is removed.
+      let available = limit.map(available(below:)) ?? .max
       guard available < 0 || reservedBytes <= available else { return }
       waiters.removeFirst()()
     }
