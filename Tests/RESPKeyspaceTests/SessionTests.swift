@@ -92,6 +92,18 @@ import Testing
     #expect(Shell.text(replies[50].reply).hasPrefix("-REPLYDROPPED"))
   }
 
+  /// The server never proposes such an entry, but a node must not crash on it.
+  @Test func sessionTransactionCanContainARetryOfAnotherRequest() throws {
+    var (keyspace, options) = (try makeStream(count: 3), ExecOptions())
+    options.session = RequestNumber(session: 1, number: 2)
+    let read = Shell.arguments("RAFT SESSION 1 1 XREADGROUP GROUP g c STREAMS s >")
+    let transaction = Transaction(time: 2, requests: [.command(read), .exec([read], options)])
+    let replies = try keyspace.apply(transaction)
+    var counts: [Int] = []
+    for reply in replies { reply.forEachRecordList { counts.append($0.count) } }
+    #expect(counts == [3, 3])
+  }
+
   @Test func longRangesInASessionAreNotCached() throws {
     var (keyspace, options) = (try makeStream(count: 1000), ExecOptions())
     options.session = RequestNumber(session: 1, number: 1)

@@ -62,12 +62,15 @@ extension Keyspace {
 
   /// Caches the reply to a new request.
   mutating func record(_ reply: Reply, for request: RequestNumber) {
-    // Measure first, because a range of any length has a small `RecordList`.
+    // Measure first, because a range of any length has a small `RecordList`. Other deferred parts
+    // are already references, from a cached reply within a transaction.
     var bytes = 0
-    reply.forEachDeferred { bytes += ($0 as! RecordList).count * MemoryLayout<StreamID>.size }
+    reply.forEachDeferred {
+      bytes += (($0 as? RecordList)?.count ?? 0) * MemoryLayout<StreamID>.size
+    }
     let cached =
       bytes > SessionTable<Reply>.replyBytesMax
-      ? nil : reply.replacingDeferred { RecordReferences($0 as! RecordList) }
+      ? nil : reply.replacingDeferred { ($0 as? RecordList).map(RecordReferences.init) ?? $0 }
     sessions.record(request.number, in: request.session, reply: cached)
   }
 
