@@ -72,8 +72,9 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
   func makeNode(_ configuration: NodeConfiguration) -> Node {
     let codec = LogCodec<Bytes>(
       encode: { $0 },
-      decodeInPlace: { [self] payload in
-        observe(entry: payload)
+      // The workload retains the nodes through `servers`.
+      decodeInPlace: { [weak self] payload in
+        self?.observe(entry: payload)
         return payload
       })
     return Node(
