@@ -120,5 +120,7 @@ final class CommitSubscriptions: @unchecked Sendable {
   func shutdown() {
     for request in exchange(&awaitingCommit, with: []) { request.reply.fail(.stopped) }
     for request in exchange(&awaitingRetry, with: []) { request.reply.fail(.stopped) }
+    // The lane completes these replies. Their callbacks may retain the node.
+    reading = []
   }
 }
