@@ -14,6 +14,8 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   private(set) var unfinishedTasks: [String] = []
   /// Whether the clients may start new requests.
   private var hasLoad = true
+  /// If set, `randomNode` chooses among these nodes instead of all.
+  var clientTargets: [NodeID]?
   private var restartTimes: [NodeID: Duration] = [:]
   private var random: SplitMix64
 
@@ -94,7 +96,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
 
   /// Returns a random node, with a preference for the leader.
   func randomNode(_ random: inout SplitMix64) -> NodeID {
-    let node = random.pick(nodes.nodes)
+    let node = random.pick(clientTargets ?? nodes.nodes)
     return random.oneIn(3) ? lastLeader ?? node : node
   }
 

@@ -12,6 +12,11 @@ enum IdleCheck: CaseIterable { case groups, keyExpiry, recordExpiry, logSize }
 
 extension StreamClient {
   mutating func run(_ check: IdleCheck) async {
+    // A node that never joined rejects each request after a timeout, which could fail the check.
+    if let leader = cluster.lastLeader, let status = try? await cluster.nodes[leader].status() {
+      cluster.clientTargets = status.members.map(\.id)
+    }
+    defer { cluster.clientTargets = nil }
     switch check {
     case .groups: for group in workload.groups { await drain(group) }
     case .keyExpiry: await checkKeyExpiry()
