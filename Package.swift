@@ -48,19 +48,19 @@ func nio(_ name: String) -> Dependency { .product(name: name, package: "swift-ni
 // A target is named after its folder. It may also import the dependencies of its dependencies.
 func name(_ path: String) -> String { String(path.split(separator: "/").last!) }
 func cModule(_ path: String) -> Target {
-  .target(name: name(path), path: "Sources/\(path)", cSettings: cSettings)
+  .target(name: name(path), path: path, cSettings: cSettings)
 }
 func module(_ path: String, _ uses: Dependency...) -> Target {
-  .target(name: name(path), dependencies: uses, path: "Sources/\(path)", swiftSettings: settings)
+  .target(name: name(path), dependencies: uses, path: path, swiftSettings: settings)
 }
 func program(_ path: String, _ uses: Dependency...) -> Target {
   .executableTarget(
-    name: name(path), dependencies: uses, path: "Sources/\(path)", swiftSettings: settings)
+    name: name(path), dependencies: uses, path: path, swiftSettings: settings)
 }
 func tests(_ module: String, _ uses: Dependency..., exclude: [String] = []) -> Target {
   .testTarget(
     name: "\(module)Tests", dependencies: [.target(name: module), "TestSupport"] + uses,
-    exclude: exclude, swiftSettings: testSettings)
+    path: "Tests/Unit/\(module)Tests", exclude: exclude, swiftSettings: testSettings)
 }
 
 let package = Package(
@@ -74,8 +74,6 @@ let package = Package(
     .library(name: "LogRecovery", targets: ["LogRecovery"]),
     .executable(name: "raftlog", targets: ["RaftLogCLI"]),
     .executable(name: "walinspect", targets: ["walinspect"]),
-    .executable(name: "logbench", targets: ["logbench"]),
-    .executable(name: "raftlog-sim", targets: ["raftlog-sim"]),
   ],
   traits: [
     .trait(name: "TLS", description: "Supports TLS for peer and client connections."),
@@ -100,52 +98,55 @@ let package = Package(
     .systemLibrary(
       name: "CLogLZ4", path: "Sources/Storage/CLogLZ4", pkgConfig: "liblz4",
       providers: [.apt(["liblz4-dev"]), .brew(["lz4"])]),
-    cModule("Storage/CLogCRC32C"),
-    cModule("Storage/CLogPOSIX"),
-    module("Storage/LogBuffers", "CLogCRC32C"),
-    module("Storage/LogFormat", "LogBuffers", "CLogLZ4"),
-    module("Storage/LogIO", "LogBuffers", "CLogPOSIX", system),
-    module("Storage/LogRecovery", "LogFormat", "LogIO"),
-    module("Storage/LogStorage", "LogRecovery", collections("DequeModule"), logging, lifecycle),
+    cModule("Sources/Storage/CLogCRC32C"),
+    cModule("Sources/Storage/CLogPOSIX"),
+    module("Sources/Storage/LogBuffers", "CLogCRC32C"),
+    module("Sources/Storage/LogFormat", "LogBuffers", "CLogLZ4"),
+    module("Sources/Storage/LogIO", "LogBuffers", "CLogPOSIX", system),
+    module("Sources/Storage/LogRecovery", "LogFormat", "LogIO"),
     module(
-      "Storage/LogArchive", "LogStorage", forS3("AsyncHTTPClient", in: "async-http-client"),
+      "Sources/Storage/LogStorage", "LogRecovery", collections("DequeModule"), logging, lifecycle),
+    module(
+      "Sources/Storage/LogArchive", "LogStorage", forS3("AsyncHTTPClient", in: "async-http-client"),
       forS3("Crypto", in: "swift-crypto")),
 
-    module("Consensus/Raft", "LogFormat", collections("DequeModule")),
-    module("Consensus/RaftNode", "Raft", "LogArchive"),
-    module("Consensus/RaftSessions", "LogFormat", collections("HashTreeCollections")),
-    module("Consensus/RaftRuntime", "RaftNode", metrics),
+    module("Sources/Consensus/Raft", "LogFormat", collections("DequeModule")),
+    module("Sources/Consensus/RaftNode", "Raft", "LogStorage"),
+    module("Sources/Consensus/RaftRuntime", "RaftNode", "LogArchive", metrics),
     module(
-      "Consensus/RaftTransport", "RaftRuntime", nio("NIOCore"), nio("NIOPosix"), tls,
+      "Sources/Consensus/RaftTransport", "RaftRuntime", nio("NIOCore"), nio("NIOPosix"), tls,
       nioForTLS("NIOTLS"), nioForTLS("NIOEmbedded")),
-    module("Consensus/RaftLog", "RaftRuntime", "RaftTransport", tracing),
+    module("Sources/Consensus/RaftLog", "RaftRuntime", "RaftTransport", tracing),
 
-    module("Server/RESPCodec", "LogBuffers"),
-    module("Server/RESPKeyspace", "RESPCodec", "RaftSessions", collections("DequeModule")),
-    module("Server/RESPServer", "RESPKeyspace", "RaftLog"),
-
-    module("Testing/SimulatedIO", "LogFormat", "LogIO", collections("HeapModule")),
-    module("Testing/RaftLogTesting", "RaftLog", "SimulatedIO"),
-    module("Testing/RaftSimulation", "RaftNode", "SimulatedIO"),
+    module("Sources/Server/RESPCodec", "LogBuffers"),
     module(
-      "Testing/RuntimeSimulation", "RaftSimulation", "RaftLogTesting", "RESPServer",
+      "Sources/Server/RESPKeyspace", "RESPCodec", "LogFormat", collections("DequeModule"),
+      collections("HashTreeCollections")),
+    module("Sources/Server/RESPServer", "RESPKeyspace", "RaftLog"),
+
+    module("Sources/Testing/SimulatedIO", "LogFormat", "LogIO", collections("HeapModule")),
+    module("Sources/Testing/RaftLogTesting", "RaftLog", "SimulatedIO"),
+    module("Tests/Simulation/RaftSimulation", "RaftNode", "SimulatedIO"),
+    module(
+      "Tests/Simulation/RuntimeSimulation", "RaftSimulation", "RaftLogTesting", "RESPServer",
       nio("NIOEmbedded")),
 
-    cModule("Tools/CLogProbe"),
-    module("Tools/RaftLogToolSupport", "LogRecovery", arguments),
-    module("Tools/RaftClusterTools", "RaftLogToolSupport", "RaftTransport", "RESPCodec"),
-    module("Tools/LogInspection", "RaftLogToolSupport", "RaftRuntime", "RESPKeyspace"),
-    program("Tools/walinspect", "LogInspection"),
-    program("Tools/raftlog-sim", "RuntimeSimulation", "RaftLogToolSupport"),
+    cModule("Tests/Benchmarks/CLogProbe"),
+    module("Sources/Tools/RaftLogToolSupport", "LogRecovery", arguments),
+    module("Sources/Tools/RaftClusterTools", "RaftLogToolSupport", "RaftTransport", "RESPCodec"),
+    module("Sources/Tools/LogInspection", "RaftLogToolSupport", "RaftRuntime", "RESPKeyspace"),
+    program("Sources/Tools/walinspect", "LogInspection"),
+    program("Tests/Simulation/raftlog-sim", "RuntimeSimulation", "RaftClusterTools"),
     program(
-      "Tools/RaftLogCLI", "RESPServer", "RaftClusterTools", "LogInspection", configuration,
+      "Sources/Tools/RaftLogCLI", "RESPServer", "RaftClusterTools", "LogInspection", configuration,
       nio("NIOHTTP1")),
     program(
-      "Tools/logbench", "RESPServer", "RaftClusterTools", "RaftLogTesting", "RaftSimulation",
+      "Tests/Benchmarks/logbench", "RESPServer", "RaftClusterTools", "RaftLogTesting",
+      "RaftSimulation",
       "CLogProbe", nio("NIOEmbedded")),
 
     .target(
-      name: "TestSupport", dependencies: ["LogIO"], path: "Tests/TestSupport",
+      name: "TestSupport", dependencies: ["LogIO"], path: "Tests/Unit/TestSupport",
       swiftSettings: testSettings),
     tests("LogBuffers"),
     tests("LogFormat"),

@@ -9,7 +9,7 @@
 #                              needs micromamba and takes minutes
 #   Tests/setup.sh s3          MinIO, and a debug build with the S3 trait in .build-s3; needs
 #                              micromamba and takes minutes
-#   Tests/setup.sh release     what Tests/Scripts/release.sh needs
+#   Tests/setup.sh release     what Sources/Packaging/release.sh needs
 #   Tests/setup.sh measure     what `logbench all` and `logbench cost` need
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -37,5 +37,5 @@ jobs:
           xcode-version: latest-stable
       - run: Tests/setup.sh build
       - run: swift build
-      - run: Tests/demo.sh --input LICENSE
+      - run: Docs/Examples/demo.sh --input LICENSE
       - run: Tests/run.sh

@@ -1,6 +1,5 @@
 import LogArchive
 public import LogFormat
-public import RaftNode
 
 extension Restore {
   /// Writes the data directory.

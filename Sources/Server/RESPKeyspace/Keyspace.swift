@@ -1,7 +1,6 @@
 internal import HashTreeCollections
 package import LogFormat
 import RESPCodec
-internal import RaftSessions
 
 /// The replicated key-value state that Redis commands operate on.
 ///

@@ -139,7 +139,7 @@ def test_image_runs_the_programs_as_an_ordinary_user(scratch):
 
 @pytest.mark.root
 def test_release_archive_runs_the_demo_in_a_minimal_debian_root(scratch):
-    (archive,) = run_tool("Tests/Scripts/release.sh").lines
+    (archive,) = run_tool("Sources/Packaging/release.sh").lines
     root = scratch / "root"
     script = """set -e; export PATH=/usr/local/bin:/usr/bin
         test "$(id -u)" = 10001; test -z "$(find /usr /opt -name 'libswift*')"

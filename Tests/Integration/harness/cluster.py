@@ -335,11 +335,11 @@ class Cluster:
 
 
 class Workload:
-    """Clients that write and read continuously, and record a history (`logbench workload`)."""
+    """Clients that write and read continuously, and record a history (`raftlog-sim workload`)."""
 
     def __init__(self, name, nodes, *arguments):
         self._output = Path(f"workload-{name}.out").absolute()
-        command = ["logbench", "workload", "--at", client_addresses(nodes), "--name", name]
+        command = ["raftlog-sim", "workload", "--at", client_addresses(nodes), "--name", name]
         command += arguments
         self._process = spawn(*command, stdout=self._output, stderr=self._output)
         wait_until(self._output.read_text, "the workload starts")

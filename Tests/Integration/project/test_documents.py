@@ -49,7 +49,7 @@ def test_cited_identifiers_exist():
     """Finds references to types, members, tests and files that were renamed or deleted."""
     sources = ("Sources/**/*.swift", "Tests/*/**/*.swift", "Fuzz/Sources/**/*.swift")
     names = {p.stem for pattern in sources for p in REPOSITORY.glob(pattern)}
-    names |= {p.name for p in REPOSITORY.glob("Tests/*")}
+    names |= {p.name for p in REPOSITORY.glob("Tests/*/*")}
     code = read(*sources, "Package.swift", *EXAMPLES, *DEPLOYMENT)
     names |= set(re.findall(r"\w+", code))
     unknown = [

@@ -100,8 +100,9 @@ def test_install(scratch):
 def test_install_without_compiling(scratch):
     """Runs the commands in a copy of the scripts. A stand-in for `swift` supplies the programs."""
     checkout = scratch / "a checkout"
-    (checkout / "Tests/Scripts").mkdir(parents=True)
-    for path in ("Tests/setup.sh", "Tests/Scripts/install.sh"):
+    (checkout / "Sources/Packaging").mkdir(parents=True)
+    (checkout / "Tests").mkdir()
+    for path in ("Tests/setup.sh", "Sources/Packaging/install.sh"):
         shutil.copy(REPOSITORY / path, checkout / path)
     swift = scratch / "toolchain/swift"
     swift.parent.mkdir()

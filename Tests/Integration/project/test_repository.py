@@ -56,4 +56,4 @@ def test_fuzzers_find_nothing():
 @pytest.mark.linux
 @pytest.mark.long
 def test_api_reference_builds_without_warnings():
-    run_tool("Tests/Scripts/docs.sh")
+    run_tool("Docs/build-reference.sh")

@@ -64,5 +64,5 @@ def test_storage_survives_failing_calls(seeds):
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="the budget counts x86-64 instructions")
 @pytest.mark.long
 def test_cost_per_entry_is_within_budget():
-    budget = shutil.copy(REPOSITORY / "Tests/Scripts/cost.budget", ".")
+    budget = shutil.copy(REPOSITORY / "Tests/Benchmarks/cost.budget", ".")
     run("logbench", "cost", "--budget", budget, "--data", "cost", timeout=1200)

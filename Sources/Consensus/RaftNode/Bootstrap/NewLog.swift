@@ -9,7 +9,7 @@ import Raft
 ///
 /// Quorum recovery and restore use it. Entries keep their indices, terms and payloads, because
 /// state machines refer to them. The caller must discard the directory if writing fails.
-struct NewLog: ~Copyable {
+package struct NewLog: ~Copyable {
   /// The number of bytes that are queued before a sync.
   private static let pendingBytesMax = 8 << 20
 
@@ -23,7 +23,7 @@ struct NewLog: ~Copyable {
   private var driver: SynchronousDriver
   private var pendingBytes = 0
 
-  var group: UID { engine.group }
+  package var group: UID { engine.group }
 
   /// Creates an empty log.
   ///
@@ -35,7 +35,7 @@ struct NewLog: ~Copyable {
   ///   - options: The options for the new log.
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings.
-  init(
+  package init(
     in directory: any StorageDirectory, after boundary: LogPosition,
     continuing ancestor: (group: UID, lastIndex: LogIndex, term: Term),
     as node: (id: NodeID, address: String)?, options: EngineOptions, seed: UInt64,
@@ -72,7 +72,7 @@ struct NewLog: ~Copyable {
   }
 
   /// Appends the entries as one batch.
-  mutating func append(_ entries: [Entry]) throws {
+  package mutating func append(_ entries: [Entry]) throws {
     let batch = try Batch(encoding: entries, group: group, compression: compression)
     let ticket = try engine.append(batch, from: entries[0].index)
     pendingBytes += batch.bytes.count + Layout.page
@@ -83,7 +83,7 @@ struct NewLog: ~Copyable {
 
   /// Syncs and closes the log. For a cluster, it first appends the new configuration and
   /// `command`. As the only voter, the node will commit them and with them all earlier entries.
-  mutating func close(appending command: Bytes? = nil) throws {
+  package mutating func close(appending command: Bytes? = nil) throws {
     if let member {
       let index = engine.lastIndex + 1
       let members = try Configuration([member]).encoded
@@ -96,7 +96,7 @@ struct NewLog: ~Copyable {
 
   /// Copies a snapshot with the new group ID and configuration, so that joining nodes do not try to
   /// contact the old members. `nextBlock` returns its state.
-  mutating func copySnapshot(
+  package mutating func copySnapshot(
     _ name: SnapshotName, configurationIndex: LogIndex, nextBlock: () throws -> Bytes?
   ) throws {
     let header = SnapshotHeader(

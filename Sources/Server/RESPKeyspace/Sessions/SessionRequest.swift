@@ -1,5 +1,4 @@
 import RESPCodec
-import RaftSessions
 
 extension Reply: SessionReply {}
 

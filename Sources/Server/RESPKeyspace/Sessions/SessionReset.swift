@@ -1,6 +1,5 @@
 package import LogBuffers
 package import LogFormat
-import RaftSessions
 
 /// The entry with which a restore ends all client sessions.
 ///

@@ -2,7 +2,6 @@ internal import DequeModule
 package import LogBuffers
 package import LogFormat
 import RESPCodec
-import RaftSessions
 
 /// A `Transaction` decoded from a committed log entry and ready to apply.
 ///

@@ -2,7 +2,6 @@ internal import DequeModule
 package import LogBuffers
 import LogFormat
 import RESPCodec
-import RaftSessions
 
 /// The first byte of a record in the snapshot of a keyspace.
 enum SnapshotRecordKind: UInt8 {

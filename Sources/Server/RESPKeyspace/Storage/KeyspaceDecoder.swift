@@ -2,7 +2,6 @@ internal import DequeModule
 import LogBuffers
 package import LogFormat
 import RESPCodec
-import RaftSessions
 
 /// Builds a keyspace from the records of a snapshot. `SnapshotRecordKind` describes the format.
 ///

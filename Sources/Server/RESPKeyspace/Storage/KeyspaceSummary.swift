@@ -1,6 +1,5 @@
 package import LogBuffers
 import LogFormat
-import RaftSessions
 
 /// Counts the contents of a keyspace snapshot without keeping its strings in memory.
 package struct KeyspaceSummary {

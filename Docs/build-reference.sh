@@ -2,17 +2,17 @@
 # Builds the DocC reference for the public modules from an existing release build. Warnings are
 # treated as errors.
 #
-#   docs.sh [DIRECTORY]
+#   Docs/build-reference.sh [DIRECTORY]
 #
 # Writes a static site to DIRECTORY. Without DIRECTORY, the output is discarded.
 set -euo pipefail
 # Make the output path absolute before changing the working directory.
 output=${1:-}
 case $output in '' | /*) ;; *) output=$PWD/$output ;; esac
-cd "$(dirname "$0")/../.."
+cd "$(dirname "$0")/.."
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-. Tests/Scripts/modules.sh
+. Tests/modules.sh
 target=$(swift -print-target-info | sed -n 's/^ *"triple" *: *"\(.*\)".*/\1/p' | head -n 1)
 
 mkdir "$scratch/graphs"

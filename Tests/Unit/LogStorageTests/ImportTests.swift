@@ -7,7 +7,7 @@ import Testing
   @Test(arguments: ["Engine", "Repair", "Transfer"])
   func engineImportsNoRuntimeLibraries(part: String) throws {
     var package = FilePath(#filePath)
-    for _ in 0..<3 { package.removeLastComponent() }
+    for _ in 0..<4 { package.removeLastComponent() }
     let folder = package.appending("Sources/Storage/LogStorage/\(part)").string
     let names = try TextFile.names(below: folder, ending: ".swift")
     #expect(!names.isEmpty)

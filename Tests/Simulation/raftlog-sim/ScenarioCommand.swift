@@ -12,8 +12,8 @@ struct ScenarioCommand: ParsableCommand {
     abstract: "Runs a scenario script on a cluster of Raft cores and prints the transcript.",
     discussion: """
       Exits with status 1 if an expectation in the script fails. For the syntax, see \
-      Sources/Testing/RaftSimulation/Core/Scenario/Scenario.swift. For examples, see \
-      Tests/RaftTests/Scenarios.
+      Tests/Simulation/RaftSimulation/Core/Scenario/Scenario.swift. For examples, see \
+      Tests/Unit/RaftTests/Scenarios.
       """)
 
   @Argument(help: "The path of the scenario script.")

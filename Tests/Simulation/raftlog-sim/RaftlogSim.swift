@@ -8,7 +8,7 @@ struct RaftlogSim: ParsableCommand {
     abstract: "Runs deterministic fault simulations of the write-ahead log and Raft.",
     subcommands: [
       StorageCommand.self, FlipsCommand.self, SectorsCommand.self, ImagesCommand.self,
-      RepairsCommand.self, CoresCommand.self,
-      ClusterCommand.self, RuntimeCommand.self, ScenarioCommand.self,
+      RepairsCommand.self, CoresCommand.self, ClusterCommand.self, RuntimeCommand.self,
+      ScenarioCommand.self, Workload.self,
     ])
 }

@@ -20,7 +20,7 @@ struct Logbench: ParsableCommand {
     abstract: "Benchmarks raftlog and compares it with raw device performance.",
     subcommands: [
       All.self, Wal.self, Cluster.self, Curves.self, Failover.self, Recover.self, CatchUp.self,
-      Streams.self, Core.self, Cost.self, Workload.self, ReplayOnce.self, CostOnce.self,
+      Streams.self, Core.self, Cost.self, ReplayOnce.self, CostOnce.self,
     ])
 
   static func main() {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds `raftlog` and `walinspect` for distribution, and installs them in a directory.
 #
-#   Tests/Scripts/install.sh DIRECTORY [OPTION...]
+#   Sources/Packaging/install.sh DIRECTORY [OPTION...]
 #
 #   --logbench                 also installs `logbench`, the benchmark suite
 #   --traits S3                adds support for archives in S3

@@ -2,7 +2,6 @@ import LogBuffers
 import LogFormat
 import RESPCodec
 import RESPKeyspace
-import RaftSessions
 import Testing
 
 /// Tests the memory accounting of the keyspace, and the bounds on replies and snapshot records.

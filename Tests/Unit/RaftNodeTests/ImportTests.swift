@@ -5,13 +5,12 @@ import Testing
 /// Keeps `Node` deterministic, so that the simulator can run the same code as production.
 @Suite struct ImportTests {
   private static let allowed: Set<Substring> = [
-    "LogArchive", "LogBuffers", "DequeModule", "LogFormat", "LogStorage", "Raft", "LogRecovery",
-    "LogIO",
+    "LogBuffers", "DequeModule", "LogFormat", "LogStorage", "Raft", "LogRecovery", "LogIO",
   ]
 
   @Test func nodeUsesOnlyAllowedImportsAndNoConcurrency() throws {
     var package = FilePath(#filePath)
-    for _ in 0..<3 { package.removeLastComponent() }
+    for _ in 0..<4 { package.removeLastComponent() }
     let folder = package.appending("Sources/Consensus/RaftNode").string
     let names = try TextFile.names(below: folder, ending: ".swift")
     #expect(names.count >= 20)

@@ -2,7 +2,6 @@ import LogBuffers
 import LogFormat
 import RESPCodec
 import RESPKeyspace
-import RaftSessions
 import Testing
 
 /// Tests request deduplication with `RAFT SESSION`.

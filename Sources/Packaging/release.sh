@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the release archive for this Linux host's architecture, and prints its path.
 #
-#   Tests/Scripts/release.sh [DIRECTORY]    the default is .build-release
+#   Sources/Packaging/release.sh [DIRECTORY]    the default is .build-release
 #
 # The archive has stripped `raftlog` and `walinspect` programs with TLS and S3, shell completions,
 # manual pages and licenses. It runs without a Swift toolchain on hosts whose glibc is at least as
@@ -15,7 +15,7 @@ output=$(cd "${1:-$scratch}" && pwd)
 cd "$root"
 
 programs=(raftlog walinspect)
-Tests/Scripts/install.sh "$scratch/bin" --traits S3
+Sources/Packaging/install.sh "$scratch/bin" --traits S3
 swift build --package-path "$scratch/checkouts/swift-argument-parser" --product generate-manual \
   --scratch-path "$scratch/manual" -debug-info-format none >&2
 

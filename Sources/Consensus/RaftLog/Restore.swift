@@ -4,7 +4,7 @@ public import LogFormat
 package import LogIO
 import LogRecovery
 import LogStorage
-import Raft
+import RaftNode
 
 /// Creates a single-node cluster or a standalone log from an archive.
 ///

@@ -8,7 +8,7 @@ import Testing
 
   @Test func coreUsesOnlyAllowedImportsAndNoConcurrency() throws {
     var package = FilePath(#filePath)
-    for _ in 0..<3 { package.removeLastComponent() }
+    for _ in 0..<4 { package.removeLastComponent() }
     let folder = package.appending("Sources/Consensus/Raft").string
     let names = try TextFile.names(below: folder, ending: ".swift")
     #expect(names.count >= 3)

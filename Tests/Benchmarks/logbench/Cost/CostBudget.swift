@@ -1,6 +1,6 @@
 import RaftLogToolSupport
 
-/// The limits on the cost of an entry, parsed from a file such as `Tests/Scripts/cost.budget`.
+/// The limits on the cost of an entry, parsed from a file such as `Tests/Benchmarks/cost.budget`.
 ///
 /// Each line gives a workload, a metric and a limit. Lines that start with `#` are comments.
 ///
