@@ -150,7 +150,7 @@ final class LogRun {
         _ = try engine.truncate(after: log.lastIndex + 1)
       }
     case 3 where log.firstIndex > 1:
-      expectRejection(.compacted) { (engine) throws(LogError) in
+      expectRejection(.trimmed) { (engine) throws(LogError) in
         _ = try engine.truncate(after: log.firstIndex - 2)
       }
     case 4:

@@ -62,7 +62,7 @@ enum ManifestCheck {
   /// Checks that rewriting the entire manifest, as recovery does, preserves its state.
   private static func checkRewriting(_ scan: ManifestScan) {
     let image = ManifestImage(
-      state: scan.state, number: scan.lastEditNumber, headroom: Layout.sector)
+      state: scan.state, number: scan.lastEditNumber, preallocation: Layout.sector)
     do throws(FormatError) {
       let rescan = try ManifestCopy.scan(image.bytes)
       expect(

@@ -182,7 +182,7 @@ struct SegmentCheck {
     // manifest the highest edit number found in the frames. If that number is too large to occur in
     // a real log, use 1 instead.
     let editNumber = scan.manifestEdit < 1 << 62 ? max(scan.manifestEdit, 1) : 1
-    let manifest = ManifestImage(state: state, number: editNumber, headroom: 0)
+    let manifest = ManifestImage(state: state, number: editNumber, preallocation: 0)
     files += ManifestHeader.names.map { SampleFile(name: $0, bytes: manifest.bytes) }
     let vote = VoteFile(
       generation: 1, state: HardState(term: 1), incarnation: state.incarnation,

@@ -102,7 +102,7 @@ extension EngineOptions {
     options.initialSegmentBytes = EngineOptions.segmentBytesMin
     options.entryBytesMax = 8 << 10
     options.batchBytesMax = 8 << 10
-    options.manifestHeadroomBytes = 1 << 10
+    options.manifestPreallocationBytes = 1 << 10
     options.reserveBytes = 0
     options.compression = .none
     return options

@@ -35,7 +35,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   private let executor: BlockingExecutor?
   private let tracer: (any Tracer)?
   private let lifecycle = Mutex(Lifecycle())
-  private let runtime = AtomicLazyReference<NodeRuntime>()
+  private let runtime = AtomicLazyReference<NodeHandle>()
   /// Completed when the runtime exists, or when it is certain that it never will.
   private let preparation = Promise<Void, Never>()
   private let termination = Promise<Void, any Error>()
@@ -128,7 +128,7 @@ public class ClusterNode: Service, @unchecked Sendable {
         directory, options: options.node.engine, isMember: true, seed: .random(in: 0 ... .max))
       let host = try makeHost()
       if let queue = host.messageQueue { options.queueMessages(in: queue) }
-      let prepared = NodeRuntime(
+      let prepared = NodeHandle(
         options, host: host, directory: directory, applier: applier, leadership: leadershipPublisher
       ) { [termination, leadershipPublisher, options] error in
         if let error {
@@ -200,7 +200,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   package final var outcome: Result<Void, any Error>? { termination.currentResult }
 
   /// The runtime, for callers that use callbacks instead of tasks. Call `prepare` first.
-  package final var preparedRuntime: NodeRuntime { runtime.load()! }
+  package final var preparedRuntime: NodeHandle { runtime.load()! }
 
   // MARK: Requests
 
@@ -210,7 +210,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   ///   - name: The name of the tracing span, without its prefix, or `nil` for no span.
   ///   - body: Makes the request.
   @inline(__always) final func request<Value>(
-    _ name: String?, _ body: (NodeRuntime) async throws(ReplicatedLogError) -> Value
+    _ name: String?, _ body: (NodeHandle) async throws(ReplicatedLogError) -> Value
   ) async throws(ReplicatedLogError) -> Value {
     let span = startSpan(name)
     defer { span?.end() }
@@ -242,7 +242,7 @@ public class ClusterNode: Service, @unchecked Sendable {
       + "machine; make the request from a leader service")
 
   /// Waits for `run()`. A service group starts its services concurrently, in any order.
-  private func waitUntilRunning() async throws(ReplicatedLogError) -> NodeRuntime {
+  private func waitUntilRunning() async throws(ReplicatedLogError) -> NodeHandle {
     let timeout = configuration.clampedTimeout
     await withTaskGroup { [preparation] group in
       group.addTask { _ = await preparation.resultUnlessCancelled() }

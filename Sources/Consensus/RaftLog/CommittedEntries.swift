@@ -5,7 +5,7 @@
 /// pages of about 1 MiB.
 ///
 /// The sequence never skips an entry. If a trim overtakes it, it continues until the entries have
-/// been deleted from disk, and then throws `compacted`.
+/// been deleted from disk, and then throws `trimmed`.
 public struct CommittedEntries<Value: Sendable>: AsyncSequence, Sendable {
   let cursor: LogCursor
   let codec: LogCodec<Value>
@@ -20,7 +20,7 @@ public struct CommittedEntries<Value: Sendable>: AsyncSequence, Sendable {
 
     /// Returns the next entry, or `nil` at the end of the sequence.
     ///
-    /// - Throws: `compacted` if the entry is no longer retained, `codec` if it cannot be decoded,
+    /// - Throws: `trimmed` if the entry is no longer retained, `codec` if it cannot be decoded,
     ///   or `storage` if it is corrupt and the node has no peers. A finite read also throws
     ///   `notLeader` if it cannot confirm the end of the log or obtain the entry in time, and a
     ///   following read if the node was removed from the cluster.

@@ -76,7 +76,7 @@ struct LogCursor: Sendable {
         nextIndex = first
         return
       }
-      guard start == .earliest, !hasDelivered else { throw .compacted(index, firstIndex: first) }
+      guard start == .earliest, !hasDelivered else { throw .trimmed(index, firstIndex: first) }
       try await resolveStart()
       nextIndex = max(first, nextIndex ?? 0)
     }
@@ -91,7 +91,7 @@ struct LogCursor: Sendable {
       case .index(let index): max(index, 1)
       }
     guard index > state.lastTrimmedIndex else {
-      throw .compacted(index, firstIndex: state.startIndex)
+      throw .trimmed(index, firstIndex: state.startIndex)
     }
     nextIndex = max(index, state.startIndex)
     if !isFollowing { lastIndex = state.lastIndex }

@@ -27,7 +27,7 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
       configuration.options.snapshots = SnapshotPolicy()
       configuration.options.snapshots?.entriesKept = 0
     }
-    super.init(configuration, state: LogReplica())
+    super.init(configuration, state: RetentionReplica())
   }
 
   // MARK: Appending

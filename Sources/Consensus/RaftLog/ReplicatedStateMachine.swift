@@ -115,7 +115,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   /// - Parameters:
   ///   - index: The index with which the command was applied.
   ///   - consistency: Use `local` if the index was read from this node.
-  /// - Throws: `compacted` if the command is not retained, `invalidRequest` if there is no command
+  /// - Throws: `trimmed` if the command is not retained, `invalidRequest` if there is no command
   ///   at this index, or the errors of `read`.
   public func command(
     at index: LogIndex, consistency: ReadConsistency = .linearizable
@@ -123,7 +123,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     try await request("command") { (runtime) throws(ReplicatedLogError) in
       let state = try await runtime.appliedState(consistency)
       let first = min(state.firstRetained ?? .max, state.index + 1)
-      guard index >= first else { throw .compacted(index, firstIndex: first) }
+      guard index >= first else { throw .trimmed(index, firstIndex: first) }
       guard index <= state.index,
         let entry = try await runtime.committedPage(from: index, through: index).entries.first
       else {

@@ -36,7 +36,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     /// the current configuration. The request had no effect.
     public static let invalidRequest = Code(description: "invalidRequest")
     /// The requested entries are no longer retained; see `firstIndex`.
-    public static let compacted = Code(description: "compacted")
+    public static let trimmed = Code(description: "trimmed")
     /// The node was stopped or has failed. If it failed, `ClusterNode.run()` throws the cause.
     public static let stopped = Code(description: "stopped")
     /// A disk is full or has failed, stored entries are corrupt, or a snapshot could not be taken.
@@ -84,7 +84,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   /// The index of the leader's last entry, if the code is `unexpectedIndex`. That entry may not be
   /// committed yet.
   public var lastIndex: LogIndex? { fields.lastIndex }
-  /// The index from which entries can still be read, if the code is `compacted`.
+  /// The index from which entries can still be read, if the code is `trimmed`.
   public var firstIndex: LogIndex? { fields.firstIndex }
   /// The index of the entry concerned, if the code is `unknownOutput` or decoding failed.
   public var index: LogIndex? { fields.index }
@@ -158,9 +158,9 @@ extension ReplicatedLogError {
     "the node is still recovering its log or forming its cluster; a new cluster forms only when "
       + "all initial members are running")
 
-  package static func compacted(_ index: LogIndex, firstIndex: LogIndex) -> ReplicatedLogError {
+  package static func trimmed(_ index: LogIndex, firstIndex: LogIndex) -> ReplicatedLogError {
     var error = ReplicatedLogError(
-      .compacted, "entry \(index) is no longer retained; read from index \(firstIndex) or later")
+      .trimmed, "entry \(index) is no longer retained; read from index \(firstIndex) or later")
     error.fields.firstIndex = firstIndex
     return error
   }

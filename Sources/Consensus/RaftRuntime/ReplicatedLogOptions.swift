@@ -4,7 +4,7 @@ package import LogStorage
 package import Logging
 package import RaftNode
 
-/// The options of a `NodeRuntime`: a `NodeConfiguration` whose addresses have been parsed.
+/// The options of a `NodeHandle`: a `NodeConfiguration` whose addresses have been parsed.
 package struct ReplicatedLogOptions: Sendable {
   package var id: NodeID
   package var path: String

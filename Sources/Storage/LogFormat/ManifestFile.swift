@@ -30,7 +30,7 @@ package enum ManifestChange: Hashable, Sendable {
 /// The header of a manifest file.
 ///
 /// A manifest file consists of this header, a sequence of `ManifestEdit` records, and zero-filled
-/// headroom that lets later edits succeed on a full disk. The log keeps two copies of the file.
+/// preallocated space that lets later edits succeed on a full disk. The log keeps two copies of the file.
 ///
 ///     offset size
 ///          0    8  magic "RLMANIF" 0x01
@@ -245,7 +245,7 @@ package struct ManifestEdit: Hashable, Sendable {
   }
 }
 
-/// The contents of a new manifest file: a header, one edit with the entire state, and headroom.
+/// The contents of a new manifest file: a header, one edit with the entire state, and zeros.
 package struct ManifestImage: Sendable {
   package let bytes: Bytes
   /// The checksum of the first edit, which the next edit stores as its previous checksum.
@@ -253,9 +253,9 @@ package struct ManifestImage: Sendable {
   /// The file offset at which to write the next edit.
   package let end: Int
 
-  /// Encodes `state` as edit `number`, followed by at least `headroom` zero bytes.
+  /// Encodes `state` as edit `number`, followed by at least `preallocation` zero bytes.
   package init(
-    state: ManifestState, number: UInt64, headroom: Int,
+    state: ManifestState, number: UInt64, preallocation: Int,
     minor: UInt16 = FormatVersion.watermarkMinor
   ) {
     let header = ManifestHeader(
@@ -263,11 +263,11 @@ package struct ManifestImage: Sendable {
     let edit = ManifestEdit(number: number, changes: state.changes)
       .encoded(previousChecksum: header.checksum)
     let used = Layout.manifestHeader + edit.bytes.count
-    var writer = ByteWriter(capacity: Layout.roundUpToPage(used + headroom))
+    var writer = ByteWriter(capacity: Layout.roundUpToPage(used + preallocation))
     let encodedHeader = header.encoded().bytes
     writer.bytes(encodedHeader.span)
     writer.bytes(edit.bytes.span)
-    writer.fill(0, count: Layout.roundUpToPage(used + headroom) - used)
+    writer.fill(0, count: Layout.roundUpToPage(used + preallocation) - used)
     bytes = writer.finish()
     checksum = edit.checksum
     end = used

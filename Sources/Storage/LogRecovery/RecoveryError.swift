@@ -21,7 +21,7 @@ public struct RecoveryError: Error, Sendable {
     /// The directory contains unrecognized files and no log, so a log cannot be created in it.
     public static let notALogDirectory = Code(description: "notALogDirectory")
     /// The requested entry was removed by compaction.
-    public static let compacted = Code(description: "compacted")
+    public static let trimmed = Code(description: "trimmed")
     /// The device or the file system reported an I/O error.
     public static let storage = Code(description: "storage")
   }

@@ -42,7 +42,7 @@ public struct LogError: Error, Sendable {
     public static let entryTooLarge = Code(description: "entryTooLarge")
     /// The requested entry was trimmed, or a snapshot covers the entry to truncate. See
     /// `LogError.firstIndex`.
-    public static let compacted = Code(description: "compacted")
+    public static let trimmed = Code(description: "trimmed")
     /// An index or term is outside the valid range, or an append contains no entries.
     public static let outOfRange = Code(description: "outOfRange")
     /// The appended entries would not start at the index that the caller expects.
@@ -112,8 +112,8 @@ public struct LogError: Error, Sendable {
   public var storageError: StorageError? { content.storageError }
   /// The recovery findings that prevented the log from opening. Empty for other errors.
   public var findings: [Finding] { content.findings }
-  /// For `compacted`, the first index that can still be read or, for a truncation, deleted.
-  public var firstIndex: LogIndex? { code == .compacted ? content.index : nil }
+  /// For `trimmed`, the first index that can still be read or, for a truncation, deleted.
+  public var firstIndex: LogIndex? { code == .trimmed ? content.index : nil }
   /// For `codec`, the index of the entry or snapshot. An entry that failed to encode has none.
   public var index: LogIndex? { code == .codec ? content.index : nil }
   /// For `codec`, the error that the application's code threw.
@@ -126,9 +126,9 @@ public struct LogError: Error, Sendable {
     content = Content(code, message, storageError, findings)
   }
 
-  /// Creates a `compacted` error.
+  /// Creates a `trimmed` error.
   init(compacted message: String, firstIndex: LogIndex) {
-    content = Content(.compacted, message, nil, [], index: firstIndex)
+    content = Content(.trimmed, message, nil, [], index: firstIndex)
   }
 
   /// Creates a `codec` error.
@@ -193,7 +193,7 @@ public struct LogError: Error, Sendable {
       case .foreign: .foreign
       case .noLog: .noLog
       case .notALogDirectory: .notALogDirectory
-      case .compacted: .compacted
+      case .trimmed: .trimmed
       case .storage: .storage
       default: .corrupt
       }

@@ -401,7 +401,7 @@ public final class SegmentedLog: Sendable {
   ///
   /// - Parameter index: The index of the last entry to keep. Pass `firstIndex - 1` to delete all
   ///   entries.
-  /// - Throws: `LogError` with `compacted` if `index` is less than `firstIndex - 1` or
+  /// - Throws: `LogError` with `trimmed` if `index` is less than `firstIndex - 1` or
   ///   `snapshotIndex`, or `outOfRange` if it is greater than `appendedIndex`.
   public func truncate(after index: LogIndex) async throws(LogError) {
     try await perform { engine throws(LogError) in
@@ -532,7 +532,7 @@ public final class SegmentedLog: Sendable {
   ///
   /// - Parameter index: The index of the entry.
   /// - Returns: The entry, which is written but not necessarily durable.
-  /// - Throws: `LogError` with `compacted` if the entry was compacted, `outOfRange` if it has not
+  /// - Throws: `LogError` with `trimmed` if the entry was compacted, `outOfRange` if it has not
   ///   been written, `corrupt` if verification fails, or `storage` if I/O fails.
   public func read(_ index: LogIndex) throws(LogError) -> Entry {
     Self.detach(try read(index...index, bytesMax: .max)[0])
@@ -548,7 +548,7 @@ public final class SegmentedLog: Sendable {
   ///   - bytesMax: The maximum total payload size in bytes. The default is 1 MiB. The first entry
   ///     is returned even if it is larger.
   /// - Returns: The entries, or none if `index` is past the end of the log.
-  /// - Throws: `LogError` with `compacted`, `corrupt` or `storage`, like `read(_:)`.
+  /// - Throws: `LogError` with `trimmed`, `corrupt` or `storage`, like `read(_:)`.
   public func read(from index: LogIndex, bytesMax: Int = 1 << 20) throws(LogError) -> [Entry] {
     do throws(LogError) {
       return try read(max(index, 1)...LogIndex.max, bytesMax: max(bytesMax, 0)).map(Self.detach)

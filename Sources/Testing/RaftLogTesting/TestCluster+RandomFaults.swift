@@ -36,7 +36,7 @@ extension TestCluster {
   ///   - clients: The number of concurrent clients.
   ///   - workload: Makes one or a few requests to a random member. It may throw the errors that
   ///     faults and concurrent clients cause: `notLeader`, `unknownOutcome`, `unknownOutput`,
-  ///     `stopped`, `overloaded`, `fenced`, `unexpectedIndex` and `compacted`.
+  ///     `stopped`, `overloaded`, `fenced`, `unexpectedIndex` and `trimmed`.
   ///   - state: Reads everything that must be equal on all replicas.
   /// - Returns: The final state, for checking the application's own invariants.
   /// - Throws: `SimulationError`, which has the seed and the faults, if the replicas diverge, a
@@ -217,7 +217,7 @@ extension ReplicatedLogError {
   fileprivate var isExpectedUnderFaults: Bool {
     [
       .notLeader, .unknownOutcome, .unknownOutput, .stopped, .overloaded, .fenced, .unexpectedIndex,
-      .compacted,
+      .trimmed,
     ].contains(code)
   }
 }

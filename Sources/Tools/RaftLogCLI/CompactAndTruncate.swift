@@ -69,7 +69,7 @@ private func withExistingLog(
   log.reportRecovery()
   do {
     try blocking { try await body(log) }
-  } catch let error as LogError where error.code == .outOfRange || error.code == .compacted {
+  } catch let error as LogError where error.code == .outOfRange || error.code == .trimmed {
     let range = log.rangeDescription
     try? blocking { try await log.close() }
     throw CommandFailure(.noLog, "\(error.message); \(data.path) holds \(range)")

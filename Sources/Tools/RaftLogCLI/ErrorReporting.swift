@@ -89,7 +89,7 @@ private func exitStatus(for code: LogError.Code) -> ExitStatus {
   case .locked: .locked
   case .diskFull, .quotaExceeded: .diskFull
   case .entryTooLarge: .badInput
-  case .compacted, .outOfRange, .noLog: .noLog
+  case .trimmed, .outOfRange, .noLog: .noLog
   case .invalidOptions, .notALogDirectory: .usage
   default: .ioError
   }

@@ -114,7 +114,7 @@ struct Read: ParsableCommand {
     guard let missing = [range.from, range.to].compactMap({ $0 }).first(where: { $0 < first })
     else { return }
     throw RecoveryError(
-      .compacted, "\(data.path): entry \(missing) was compacted; the log begins at \(first)")
+      .trimmed, "\(data.path): entry \(missing) was compacted; the log begins at \(first)")
   }
 
   // MARK: Printing
@@ -136,7 +136,7 @@ struct Read: ParsableCommand {
     try output.flush()
   }
 
-  /// Returns a `compacted` error if `error` occurred because a concurrent compaction deleted a
+  /// Returns a `trimmed` error if `error` occurred because a concurrent compaction deleted a
   /// segment. Otherwise returns `nil`.
   private func compactionError(
     at next: LogIndex, replacing error: RecoveryError, _ directory: POSIXDirectory
@@ -145,7 +145,7 @@ struct Read: ParsableCommand {
       let first = LogView(try scanDirectory(directory), in: directory)?.firstIndex, first > next
     else { return nil }
     return RecoveryError(
-      .compacted,
+      .trimmed,
       "\(data.path): a concurrent compaction deleted \(RangeFormat.entries(next, first - 1)); "
         + "the log now begins at \(first)")
   }

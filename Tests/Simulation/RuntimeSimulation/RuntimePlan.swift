@@ -33,7 +33,7 @@ package struct RuntimePlan: Sendable {
     self.clientKind = clientKind ?? randomKind
     leaderTimeout = .milliseconds(random.pick([0, 50, 1000]))
     kinds = RuntimeAction.Kind.allCases.filter { $0 == .heal || random.oneIn(2) }
-    options.engine.manifestHeadroomBytes = 1 << 10
+    options.engine.manifestPreallocationBytes = 1 << 10
     options.raft.electionTimeoutMax = .seconds(1)
     options.raft.clockDriftMax = random.pick([nil, 0])
     options.raft.commitDelay = .milliseconds(random.pick([0, 3]))

@@ -202,7 +202,8 @@ struct ManifestFileTests {
 
   private static let encodedHeader: Bytes = {
     let state = ManifestState(group: Sample.group, incarnation: Sample.incarnation)
-    return ManifestImage(state: state, number: 30, headroom: 0).bytes[0..<Layout.manifestHeader]
+    return ManifestImage(state: state, number: 30, preallocation: 0).bytes[
+      0..<Layout.manifestHeader]
   }()
 
   private func decodeHeader(_ bytes: Bytes) throws -> ManifestHeader {

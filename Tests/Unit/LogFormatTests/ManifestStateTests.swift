@@ -276,7 +276,7 @@ struct ManifestStateTests {
   @Test func imageEncodesEntireStateInOneEdit() throws {
     for expected in try states() {
       for headroom in [0, 1, 4096, 32 << 10] {
-        let image = ManifestImage(state: expected, number: 77, headroom: headroom)
+        let image = ManifestImage(state: expected, number: 77, preallocation: headroom)
         let header = try ManifestHeader(decoding: image.bytes.span)
         #expect(header.firstEditNumber == 77 && header.group == expected.group)
         #expect(header.incarnation == expected.incarnation)

@@ -83,7 +83,7 @@ extension VoteFacts {
 
 /// Tests each row of the decision table in `Docs/Internals/Recovery.md`.
 struct DecisionTableTests {
-  /// Returns the verdict for a break. By default, the break is above the durable watermark of the
+  /// Returns the verdict for a break. By default, the break is above the durable ordinal of the
   /// active segment, and the shutdown was unclean.
   private func breakVerdict(
     _ shape: BreakShape, _ later: LaterFrames = .none,

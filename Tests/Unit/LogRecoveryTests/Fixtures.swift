@@ -199,7 +199,7 @@ struct SegmentFixture {
 }
 
 extension SegmentBreak {
-  /// Returns the verdict for this break. By default, the break is above the durable watermark of
+  /// Returns the verdict for this break. By default, the break is above the durable ordinal of
   /// the active segment.
   func verdict(
     _ shutdown: BreakFacts.Shutdown = .unclean, watermark: BreakFacts.WatermarkPosition = .above,
@@ -218,7 +218,7 @@ extension SegmentBreak {
 struct LogFixture {
   static let options = RecoveryOptions(
     group: SegmentFixture.group, segmentBytes: 64 << 10, fullCopyBytesMax: 32 << 10,
-    manifestHeadroomBytes: 8 << 10)
+    manifestPreallocationBytes: 8 << 10)
 
   let disk: SimulatedDisk
   private(set) var state: ManifestState
@@ -291,7 +291,7 @@ struct LogFixture {
   mutating func rewriteManifests(_ state: ManifestState, number: UInt64? = nil) throws {
     self.state = state
     let number = number ?? position.number + 1
-    let image = ManifestImage(state: state, number: number, headroom: 8 << 10)
+    let image = ManifestImage(state: state, number: number, preallocation: 8 << 10)
     for name in ManifestHeader.names {
       try disk.remove(name)
       try disk.createFile(name, image.bytes)

@@ -104,7 +104,7 @@ import Testing
       }
       guard isAccepted else { continue }
       // Recovery rewrites the manifest, so every accepted state must round-trip.
-      let image = ManifestImage(state: expected, number: number, headroom: 4096)
+      let image = ManifestImage(state: expected, number: number, preallocation: 4096)
       #expect(
         try ManifestCopy.scan(image.bytes).state == expected, "edit \(number) of seed \(seed)")
       state = expected
@@ -118,7 +118,7 @@ import Testing
   @Test func rejectedEditIsNotPartiallyApplied() throws {
     var state = ManifestState(group: Self.group, incarnation: Self.incarnation)
     state.segments = [makeRecord(1, 1, 0)]
-    let image = ManifestImage(state: state, number: 5, headroom: 4096)
+    let image = ManifestImage(state: state, number: 5, preallocation: 4096)
     let invalidEdit = ManifestEdit(
       number: 6,
       changes: [.opened(Boot(counter: 4, random: 4)), .dropped(UID(high: 77, low: 77))]

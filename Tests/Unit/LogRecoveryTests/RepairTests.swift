@@ -16,7 +16,7 @@ final class EngineFixture {
     var options = EngineOptions()
     options.segmentBytes = 64 << 10
     options.initialSegmentBytes = 64 << 10
-    options.manifestHeadroomBytes = 8 << 10
+    options.manifestPreallocationBytes = 8 << 10
     options.reserveBytes = 0
     options.compression = .none
     return options

@@ -135,7 +135,8 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
     var state = opened.manifest
     let name = SegmentName(sequence: 9, firstIndex: 1)
     state.dropped = [name]
-    let image = ManifestImage(state: state, number: opened.manifestPosition.number + 1, headroom: 0)
+    let image = ManifestImage(
+      state: state, number: opened.manifestPosition.number + 1, preallocation: 0)
     var executor = DiskExecutor(directory: disk)
     try executor.run(RecoveryPlan.replaceManifests(image))
     try disk.makeDirectory(name.description)

@@ -223,14 +223,14 @@ import Testing
       00005a00 00000000 000003c1 00000000 000000c2 00000000 00000002 000000 a5..1024
       00..4096
       """)
-    let image = ManifestImage(state: Self.state, number: 30, headroom: 0, minor: 0)
+    let image = ManifestImage(state: Self.state, number: 30, preallocation: 0, minor: 0)
     #expect(hexDump(image.bytes) == hexDump(golden))
     let scan = try ManifestCopy.scan(golden)
     #expect(scan.state == Self.state)
     #expect(scan.lastEditNumber == 30 && scan.isClean && scan.isWritable)
     #expect(!scan.expectsWatermark)
     #expect(
-      try ManifestCopy.scan(ManifestImage(state: Self.state, number: 30, headroom: 0).bytes)
+      try ManifestCopy.scan(ManifestImage(state: Self.state, number: 30, preallocation: 0).bytes)
         .expectsWatermark)
   }
 

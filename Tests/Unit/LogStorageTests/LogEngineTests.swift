@@ -467,7 +467,7 @@ import Testing
   @Test func emptySegmentLeftByRecoveryIsDeletedAtQuota() throws {
     let configure: (inout EngineOptions) -> Void = {
       $0.compression = .none
-      $0.bytesMax = 4 * (64 << 10) + 2 * ($0.manifestHeadroomBytes + (8 << 10))
+      $0.bytesMax = 4 * (64 << 10) + 2 * ($0.manifestPreallocationBytes + (8 << 10))
     }
     let first = try EngineFixture(configure)
     let payload = Bytes([UInt8](repeating: 7, count: 5000))

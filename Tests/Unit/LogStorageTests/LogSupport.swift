@@ -25,7 +25,7 @@ extension LogOptions {
     options.engine.segmentBytes = 16 << 10
     options.engine.batchBytesMax = 64
     options.engine.reserveBytes = 0
-    options.engine.manifestHeadroomBytes = 4 << 10
+    options.engine.manifestPreallocationBytes = 4 << 10
     return options
   }
 }

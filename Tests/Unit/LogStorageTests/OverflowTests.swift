@@ -105,9 +105,9 @@ import Testing
   @Test func invalidOptionsAreRejected() throws {
     let changes: [(inout EngineOptions) -> Void] = [
       { $0.segmentBytes = .max }, { $0.segmentBytes = 0 }, { $0.initialSegmentBytes = .max },
-      { $0.initialSegmentBytes = .min }, { $0.manifestHeadroomBytes = .max },
-      { $0.manifestHeadroomBytes = 512 << 20 },
-      { $0.manifestHeadroomBytes = -1 }, { $0.reserveBytes = .max }, { $0.reserveBytes = -1 },
+      { $0.initialSegmentBytes = .min }, { $0.manifestPreallocationBytes = .max },
+      { $0.manifestPreallocationBytes = 512 << 20 },
+      { $0.manifestPreallocationBytes = -1 }, { $0.reserveBytes = .max }, { $0.reserveBytes = -1 },
       { $0.entryBytesMax = .max }, { $0.entryBytesMax = 0 }, { $0.batchBytesMax = 0 },
       { $0.pendingBytesMax = 0 }, { $0.tailCacheBytesMax = -1 }, { $0.bytesMax = 0 },
       { $0.bytesMax = .min }, { $0.zeroFillBytes = -1 },
@@ -130,7 +130,7 @@ import Testing
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
   func logWithMaximumManifestHeadroomReopens() throws {
     let fixture = try EngineFixture {
-      $0.manifestHeadroomBytes = EngineOptions.manifestHeadroomBytesMax
+      $0.manifestPreallocationBytes = EngineOptions.manifestPreallocationBytesMax
     }
     _ = try fixture.append("kept")
     try fixture.runUntilIdle()

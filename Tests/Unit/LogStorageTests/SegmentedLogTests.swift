@@ -183,7 +183,7 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     #expect(log.term(at: 50) == 0)
     #expect(log.status.segmentCount < before.segmentCount)
     let error = #expect(throws: LogError.self) { try log.read(50) }
-    #expect(error?.code == .compacted)
+    #expect(error?.code == .trimmed)
     #expect(try log.read(51).payload.text == "entry 51")
     try await log.close()
     let files = try POSIXDirectory(path: directory.path).list().filter { $0.name.hasSuffix(".wal") }

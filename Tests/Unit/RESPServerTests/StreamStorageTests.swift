@@ -53,12 +53,12 @@ import Testing
     return try send("DEL", "junk")
   }
 
-  private func runtime(_ node: NodeID) -> NodeRuntime { cluster[node].preparedRuntime }
+  private func runtime(_ node: NodeID) -> NodeHandle { cluster[node].preparedRuntime }
 
   /// Calls `body` on a node's event loop, and waits for the value that it passes on.
   private func onLoop<Value: Sendable>(
     of node: NodeID,
-    _ body: @escaping @Sendable (NodeRuntime, @escaping @Sendable (Value) -> Void) -> Void
+    _ body: @escaping @Sendable (NodeHandle, @escaping @Sendable (Value) -> Void) -> Void
   ) throws -> Value {
     let (runtime, promise) = (runtime(node), Promise<Value, Never>())
     runtime.host.execute { body(runtime) { promise.complete(.success($0)) } }
@@ -132,11 +132,11 @@ import Testing
     let pin: LogPin = try onLoop(of: 1) { $1($0.pinEntries(from: index)) }
     try appendGarbage()
     cluster.advance(by: .seconds(50))
-    expectError(.compacted, reading: index, on: 2)
+    expectError(.trimmed, reading: index, on: 2)
     #expect(try read(index, on: 1) != nil)
     if isReleased { pin.release() }
     cluster.advance(by: .seconds(isReleased ? 3 : 13))
-    expectError(.compacted, reading: index, on: 1)
+    expectError(.trimmed, reading: index, on: 1)
   }
 
   // MARK: Cleaning
@@ -149,7 +149,7 @@ import Testing
     for node in cluster.nodes {
       let record = try oldestRecord(on: node)
       #expect(record.index > end && record.text.hasSuffix("the old record"))
-      expectError(.compacted, reading: index, on: node)
+      expectError(.trimmed, reading: index, on: node)
     }
   }
 
@@ -160,7 +160,7 @@ import Testing
     let index = try send("XADD", "old", "*", "f", String(repeating: "v", count: size))
     try appendGarbage()
     cluster.advance(by: .seconds(10))
-    expectError(.compacted, reading: index, on: 1)
+    expectError(.trimmed, reading: index, on: 1)
   }
 
   /// With one record per step, the relocated records are as sparse as they were before.

@@ -102,7 +102,7 @@ import Testing
       try await compact()
       #expect(try await cluster[2].follow().first { _ in true }?.value == 36)
       let error = await requestError { try await cluster[2].entries(from: .index(1)).values() }
-      #expect(error?.code == .compacted && error?.firstIndex == indices[35])
+      #expect(error?.code == .trimmed && error?.firstIndex == indices[35])
     }
   }
 
@@ -118,7 +118,7 @@ import Testing
       #expect(second > first + 1)
       #expect(try await cluster[2].entries(from: .after(first)).values() == [2])
       let error = await requestError { try await cluster[2].entries(from: .index(first)).values() }
-      #expect(error?.code == .compacted)
+      #expect(error?.code == .trimmed)
     }
   }
 

@@ -92,7 +92,7 @@ import Testing
       try await cluster[1].add(2, at: cluster.address(of: 2))
       #expect(try await cluster[2].command(at: indices[31]) == 31)
       let error = await requestError { try await cluster[2].command(at: indices[29]) }
-      #expect(error?.code == .compacted && error?.firstIndex == indices[30])
+      #expect(error?.code == .trimmed && error?.firstIndex == indices[30])
     }
   }
 }

@@ -187,7 +187,7 @@ import Testing
     #expect(report.failures.isEmpty, "\(report.failures)")
     #expect(report.bytes == explorer.bytes)
     #expect(report.lengths >= 8 << 10)
-    // Corruption must be diagnosed below the durable watermark and in headers, footers, vote files
+    // Corruption must be diagnosed below the durable ordinal and in headers, footers, vote files
     // and manifests.
     for verdict in ["F", "I", "J", "K", "L"] {
       #expect(report.verdicts[verdict] ?? 0 > 0, "verdict @\(verdict) was not covered")

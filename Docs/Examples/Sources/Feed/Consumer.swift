@@ -20,7 +20,7 @@ struct Consumer: Service {
           try "\(entry.index)".write(toFile: cursorPath, atomically: true, encoding: .utf8)
         }
         return  // The service group is shutting down.
-      } catch let error as ReplicatedLogError where error.code == .compacted {
+      } catch let error as ReplicatedLogError where error.code == .trimmed {
         Console.write("skipped entries that are no longer retained")
         start = .earliest
       }

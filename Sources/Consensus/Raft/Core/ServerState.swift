@@ -17,7 +17,7 @@ struct ServerState: ~Copyable {
   /// Whether `hardState` has changed since its last write was issued.
   private var isHardStateDirty = false
   private(set) var writes = PendingWrites()
-  private(set) var log: ReplicaLog
+  private(set) var log: LogMetadata
   var lossRecord: LossRecord?
   /// Whether a snapshot is being installed. No entries may be appended during installation.
   var isInstallingSnapshot: Bool { incomingTransfer?.isInstalling ?? false }
@@ -73,7 +73,7 @@ struct ServerState: ~Copyable {
     electionTimeout = options.electionTimeout
     random = SplitMix64(seed: seed)
     hardState = recovered.hardState
-    log = ReplicaLog(recovered)
+    log = LogMetadata(recovered)
     applyingIndex = recovered.appliedInLog
     lossRecord = recovered.lossRecord
   }

@@ -294,7 +294,7 @@ struct Follower: ~Copyable {
 
 extension AppendRequest {
   /// Returns a copy of the request without the entries that are already committed in `log`.
-  fileprivate func droppingCommittedEntries(in log: ReplicaLog) -> AppendRequest {
+  fileprivate func droppingCommittedEntries(in log: LogMetadata) -> AppendRequest {
     var rest = self
     rest.previous = log.position(at: log.commit)!
     rest.entries = entries.flatMap {
@@ -304,7 +304,7 @@ extension AppendRequest {
   }
 }
 
-extension ReplicaLog {
+extension LogMetadata {
   /// Returns the index of a committed entry that conflicts with `request`, if any.
   ///
   /// Such a conflict violates Leader Completeness: every leader must have all committed entries.

@@ -108,11 +108,11 @@ extension Leader {
     for member in current.members where member.suffrage == .joining {
       guard let i = peerIndex(of: member.id) else { continue }
       let last = server.log.last.index
-      var catchUp =
-        peers[i].catchUp
-        ?? CatchUp(to: last, at: server.now, within: server.electionTimeout)
-      let isReady = catchUp.update(peers[i].match, last: last, at: server.now)
-      peers[i].catchUp = catchUp
+      var promotion =
+        peers[i].promotion
+        ?? PromotionRounds(to: last, at: server.now, within: server.electionTimeout)
+      let isReady = promotion.update(peers[i].match, last: last, at: server.now)
+      peers[i].promotion = promotion
       if isReady { ready = ready ?? member }
     }
     guard let joined = ready, !current.isJoint, membershipChangeRejection(server) == nil else {

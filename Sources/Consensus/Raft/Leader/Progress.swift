@@ -47,7 +47,7 @@ struct Progress {
   /// The last commit index sent to the follower.
   var sentCommit: LogIndex = 0
   /// Tracks a joining member's progress toward promotion.
-  var catchUp: CatchUp?
+  var promotion: PromotionRounds?
   /// Whether the follower's latest reply reported a full disk.
   var isDiskFull = false
   /// The time at which the follower last made progress with a file transfer or with the entries

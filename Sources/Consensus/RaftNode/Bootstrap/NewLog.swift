@@ -1,8 +1,8 @@
-import LogBuffers
-import LogFormat
-import LogIO
+package import LogBuffers
+package import LogFormat
+package import LogIO
 import LogRecovery
-import LogStorage
+package import LogStorage
 import Raft
 
 /// Writes a data directory that continues the entries of another log under a new group ID.

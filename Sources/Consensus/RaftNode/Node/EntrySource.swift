@@ -15,7 +15,7 @@ package enum EntrySource: Sendable {
   ///   - bytesMax: The approximate limit for a read from disk, in bytes.
   ///   - directory: The directory of the log.
   ///   - index: A cache of batch offsets. Reuse it for consecutive reads.
-  /// - Throws: `LogError`, with the code `compacted` if the entries have since been deleted.
+  /// - Throws: `LogError`, with the code `trimmed` if the entries have since been deleted.
   package func read(
     bytesMax: Int, in directory: any StorageDirectory, _ index: BatchIndexCache = BatchIndexCache()
   ) throws(LogError) -> [StoredBatch] {

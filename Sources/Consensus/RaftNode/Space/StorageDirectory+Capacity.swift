@@ -21,7 +21,7 @@ extension StorageDirectory {
 }
 
 /// Returns whether a log or a node creates files with this name.
-func isNodeFile(_ name: String) -> Bool {
+package func isNodeFile(_ name: String) -> Bool {
   SegmentName(name) != nil || SnapshotName(name) != nil
     || DirectoryEvidence.FileNames.isAuxiliaryFile(name)
     || DirectoryEvidence.FileNames.isTemporary(name)

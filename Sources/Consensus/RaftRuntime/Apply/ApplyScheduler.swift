@@ -78,7 +78,7 @@ final class ApplyScheduler: @unchecked Sendable {
 
   /// Starts applying the next batch, or sets a timer if the batch is not due yet. Does nothing
   /// unless the scheduler is idle and there are entries to apply.
-  func applyPendingEntries(of member: MemberNode) {
+  func applyPendingEntries(of member: OpenMember) {
     let applied = member.node.applied
     guard state == .idle, applied < target else { return }
     guard max(awaitedIndex, batchTarget) > applied || host.now >= nextBatchTime else {
@@ -137,7 +137,7 @@ final class ApplyScheduler: @unchecked Sendable {
   /// entries, or they may have been repaired from a peer.
   private func retry(after error: LogError) {
     state = .waitingToRetry
-    if error.code != .compacted { reporter.entriesUnreadable(error) }
+    if error.code != .trimmed { reporter.entriesUnreadable(error) }
     if !error.isTransient, let member = context.stage.member {
       unreadableIndex = member.node.applied + 1
       context.step(.entryUnreadable(unreadableIndex, isRequired: true))

@@ -44,7 +44,7 @@ final class CommitSubscriptions: @unchecked Sendable {
     guard !context.stage.isStopped else { return reply.fail(.stopped) }
     guard let member = context.stage.member else { return awaitingCommit.append(request) }
     let (first, last) = (member.node.firstIndex, min(request.last, member.applyScheduler.target))
-    guard index >= first else { return reply.fail(.compacted(index, firstIndex: first)) }
+    guard index >= first else { return reply.fail(.trimmed(index, firstIndex: first)) }
     guard index <= last,
       let source = member.node.entries(from: index, through: last, bytesMax: Self.pageBytesMax)
     else { return awaitingCommit.append(request) }
@@ -70,7 +70,7 @@ final class CommitSubscriptions: @unchecked Sendable {
   }
 
   /// Serves the requests whose entries are now committed, and drops cancelled requests.
-  func resumeSubscribers(of member: MemberNode, context: some NodeContext) {
+  func resumeSubscribers(of member: OpenMember, context: some NodeContext) {
     guard !awaitingCommit.isEmpty else { return }
     let last = member.applyScheduler.target
     let requests = awaitingCommit.filter { $0.reply.isPending }
@@ -83,7 +83,7 @@ final class CommitSubscriptions: @unchecked Sendable {
   /// Schedules another attempt after a failed read. If the entry is known to be corrupt and the
   /// node has no peer that could supply a copy, fails the request with `storage` instead.
   ///
-  /// If the read failed because the entry was compacted, the next attempt reports `compacted`.
+  /// If the read failed because the entry was compacted, the next attempt reports `trimmed`.
   private func retry(_ request: Request, after error: LogError, context: some NodeContext) {
     guard let member = context.stage.member else { return request.reply.fail(.stopped) }
     if !error.isTransient { context.step(.entryUnreadable(request.index, isRequired: false)) }

@@ -1,7 +1,7 @@
 import LogFormat
 import RaftNode
 
-/// Delays the compaction of entries that a reader still needs. See `NodeRuntime.pinEntries(from:)`.
+/// Delays the compaction of entries that a reader still needs. See `NodeHandle.pinEntries(from:)`.
 package struct LogPin: Sendable {
   fileprivate let pins: LogPins
   fileprivate let id: UInt64

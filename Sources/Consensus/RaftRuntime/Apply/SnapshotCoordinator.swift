@@ -89,7 +89,7 @@ final class SnapshotCoordinator: @unchecked Sendable {
 
   /// Completes the current attempt if the node has stored or abandoned its snapshot. Then starts a
   /// new attempt if requests are queued and no attempt is in progress.
-  func update(_ member: MemberNode) {
+  func update(_ member: OpenMember) {
     // Wait for the save to finish even if the newest snapshot is recent enough, because it may be
     // a corrupt snapshot that this attempt replaces.
     if let index = current?.index, !member.node.isTakingSnapshot {

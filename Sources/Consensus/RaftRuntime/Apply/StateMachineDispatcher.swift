@@ -12,7 +12,7 @@ import RaftNode
 /// - When a proposal is reported as committed, its proposer is passed to the applier before any
 ///   further entries, so that the proposer can receive its entry's output.
 final class StateMachineDispatcher: Sendable {
-  private let loop: NodeLoop
+  private let loop: NodeDriver
   /// The same object as `loop.proposals`. Storing it here saves a retain for every proposal.
   private let proposals: ProposalPipeline
   private let host: any NodeHost
@@ -21,7 +21,7 @@ final class StateMachineDispatcher: Sendable {
   /// Readers that need a read index.
   private let readers = Mailbox<AnyReadWaiter>()
 
-  init(_ loop: NodeLoop, host: any NodeHost, applier: Applier) {
+  init(_ loop: NodeDriver, host: any NodeHost, applier: Applier) {
     self.loop = loop
     proposals = loop.proposals
     waiters = loop.waiters

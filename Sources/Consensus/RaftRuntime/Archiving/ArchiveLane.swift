@@ -170,7 +170,7 @@ final class ArchiveLane: @unchecked Sendable {
         pending.bytes += stored.batch.header.rawBytes
       }
     } catch let error as LogError {
-      throw error.code == .compacted ? Failure.outdatedPlan : .unreadableEntry(next, error)
+      throw error.code == .trimmed ? Failure.outdatedPlan : .unreadableEntry(next, error)
     } catch {
       throw Failure.unreadableEntry(next, LogError(.corrupt, "\(error)"))
     }

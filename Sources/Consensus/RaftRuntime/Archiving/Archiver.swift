@@ -71,14 +71,14 @@ final class Archiver: @unchecked Sendable {
   }
 
   /// Holds the entire log until the store has been listed. Call this before the node's first step.
-  func start(_ member: MemberNode) {
+  func start(_ member: OpenMember) {
     member.archiveHold.firstIndex = 1
     member.archiveHold.bytesMax = options.unarchivedBytesMax
     caughtUpTime = host.now
     check()
   }
 
-  func currentStatus(of member: MemberNode) -> ArchiveStatus {
+  func currentStatus(of member: OpenMember) -> ArchiveStatus {
     updateLag(member)
     return status
   }
@@ -93,14 +93,14 @@ final class Archiver: @unchecked Sendable {
     host.execute(at: host.now + min(Self.checkInterval, options.interval)) { [self] in check() }
   }
 
-  private func updateLag(_ member: MemberNode) {
+  private func updateLag(_ member: OpenMember) {
     let committed = member.node.roleKind == .leader ? member.applyScheduler.target : 0
     status.lagEntries = committed - min(committed, status.restorePoints?.upperBound ?? 0)
     if status.lagEntries == 0 { caughtUpTime = host.now }
     status.lag = host.now - caughtUpTime
   }
 
-  private func startIfDue(_ member: MemberNode) {
+  private func startIfDue(_ member: OpenMember) {
     guard !isBusy, host.now >= retryTime else { return }
     if member.node.roleKind != .leader {
       let isCheckDue = expected.map { $0.deadline <= host.now } ?? true
@@ -115,7 +115,7 @@ final class Archiver: @unchecked Sendable {
     }
   }
 
-  private func hasWaited(_ member: MemberNode) -> Bool {
+  private func hasWaited(_ member: OpenMember) -> Bool {
     guard let latest, host.now < latest.time + options.interval else { return true }
     return host.now >= latest.time + Self.urgentInterval
       && (member.node.isLowOnSpace || member.node.unarchivedBytes > options.unarchivedBytesMax / 4)
@@ -128,7 +128,7 @@ final class Archiver: @unchecked Sendable {
 
   // MARK: Rounds
 
-  private func survey(_ member: MemberNode) {
+  private func survey(_ member: OpenMember) {
     (isBusy, latest, listing) = (true, (host.now, member.node.appendedBytes), nil)
     let due = expected.flatMap { $0.deadline <= host.now ? $0.index : nil }
     run { [lane] _ in
@@ -146,7 +146,7 @@ final class Archiver: @unchecked Sendable {
     }
   }
 
-  private func beginRound(_ member: MemberNode, lists: Bool) {
+  private func beginRound(_ member: OpenMember, lists: Bool) {
     let round = Round(
       term: member.node.term, start: host.now, committed: member.applyScheduler.target)
     let log = ArchiveLane.LogView(
@@ -178,11 +178,11 @@ final class Archiver: @unchecked Sendable {
     }
   }
 
-  private func isLeading(_ round: Round, _ member: MemberNode) -> Bool {
+  private func isLeading(_ round: Round, _ member: OpenMember) -> Bool {
     member.node.roleKind == .leader && member.node.term == round.term
   }
 
-  private func advance(_ round: Round, _ member: MemberNode) {
+  private func advance(_ round: Round, _ member: OpenMember) {
     if let last = status.restorePoints?.upperBound, last >= round.committed {
       caughtUpTime = max(caughtUpTime, round.start)
     }
@@ -207,7 +207,7 @@ final class Archiver: @unchecked Sendable {
     }
   }
 
-  private func upload(_ range: Range<LogIndex>, before rest: Round, _ member: MemberNode) {
+  private func upload(_ range: Range<LogIndex>, before rest: Round, _ member: OpenMember) {
     guard range.lowerBound >= member.node.firstIndex,
       let source = member.node.entries(
         from: range.lowerBound, through: range.upperBound - 1, bytesMax: Archive.objectBytes)
@@ -242,7 +242,7 @@ final class Archiver: @unchecked Sendable {
   }
 
   /// Records the archive's restore points, and releases the entries up to the last one.
-  private func adopt(_ points: [ClosedRange<LogIndex>], _ member: MemberNode) {
+  private func adopt(_ points: [ClosedRange<LogIndex>], _ member: OpenMember) {
     (status.restorePoints, status.gapCount) = (points.last, max(0, points.count - 1))
     // The listing is not trusted to be in range.
     let first = min(points.last?.upperBound ?? 0, .max - 2) + 1
@@ -254,7 +254,7 @@ final class Archiver: @unchecked Sendable {
     if status.error.take() != nil { reporter.recovered() }
   }
 
-  private func fail(_ error: any Error, _ member: MemberNode) {
+  private func fail(_ error: any Error, _ member: OpenMember) {
     isBusy = false
     var reason = "\(error)"
     switch error as? ArchiveLane.Failure {
@@ -291,7 +291,7 @@ final class Archiver: @unchecked Sendable {
   /// loop. An error ends the round instead.
   private func run<Value: Sendable>(
     _ work: @escaping @Sendable (UInt64) throws -> Value,
-    then completion: @escaping @Sendable (Value, MemberNode) -> Void
+    then completion: @escaping @Sendable (Value, OpenMember) -> Void
   ) {
     let time = host.wallClockMilliseconds
     let isScheduled = host.execute(on: .archive) { [self] in

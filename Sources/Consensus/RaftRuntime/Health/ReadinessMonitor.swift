@@ -92,7 +92,7 @@ final class ReadinessMonitor: @unchecked Sendable {
   // MARK: Observing
 
   /// Observes the node and returns its readiness.
-  func update(_ member: MemberNode, context: some NodeContext) -> Readiness {
+  func update(_ member: OpenMember, context: some NodeContext) -> Readiness {
     let now = host.now
     clock += min(now - (lastUpdate ?? now), Self.probeInterval)
     lastUpdate = now
@@ -130,7 +130,7 @@ final class ReadinessMonitor: @unchecked Sendable {
     }
   }
 
-  private func observe(_ member: MemberNode, _ status: Status) {
+  private func observe(_ member: OpenMember, _ status: Status) {
     electionTimeout = status.electionTimeout
     // A stall says nothing about the usual latency.
     if let sample = io.takeSlowestWrite(), sample <= stallTimeout {
@@ -165,7 +165,7 @@ final class ReadinessMonitor: @unchecked Sendable {
 
   // MARK: Evaluating
 
-  private func evaluate(_ member: MemberNode, _ status: Status) -> Readiness {
+  private func evaluate(_ member: OpenMember, _ status: Status) -> Readiness {
     let isActiveMember = member.node.isActiveMember
     let isListed = member.node.incarnation(of: status.id) == member.node.incarnation
     // A node that has a leader is receiving entries, which may add it again.

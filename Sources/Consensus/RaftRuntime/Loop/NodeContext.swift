@@ -1,7 +1,7 @@
 import Raft
 import RaftNode
 
-/// The operations of `NodeLoop` that its components may use, on the event loop only.
+/// The operations of `NodeDriver` that its components may use, on the event loop only.
 ///
 /// Any of these methods can call back into the calling component, or stop the node, before it
 /// returns. Such a callback must not violate Swift's exclusive access rule. Components are

@@ -7,14 +7,14 @@ enum NodeStage {
   /// The node is bootstrapping a cluster, looking for one to join, or recovering its log.
   case starting(NodeStartup)
   /// The log is open and belongs to a cluster, whose configuration may not include this node.
-  case member(MemberNode)
+  case member(OpenMember)
   case stopped(HaltReason)
 
   var startup: NodeStartup? {
     if case .starting(let startup) = self { startup } else { nil }
   }
 
-  var member: MemberNode? {
+  var member: OpenMember? {
     if case .member(let member) = self { member } else { nil }
   }
 

@@ -29,17 +29,17 @@ final class NodeStartup: @unchecked Sendable {
   private let applier: Applier
   private let peers: PeerManager
   private let reporter: NodeReporter
-  /// Wraps the opened `Node` in a `MemberNode`. A `Node` is noncopyable, so it needs this wrapper
+  /// Wraps the opened `Node` in a `OpenMember`. A `Node` is noncopyable, so it needs this wrapper
   /// to be passed from the lane that opened it to the event loop.
-  private let makeMember: @Sendable (consuming Node) -> MemberNode
+  private let makeMember: @Sendable (consuming Node) -> OpenMember
   /// Called once on the event loop, unless the startup is cancelled.
-  private let completion: (Result<MemberNode, any Error>) -> Void
+  private let completion: (Result<OpenMember, any Error>) -> Void
 
   init(
     _ options: ReplicatedLogOptions, host: any NodeHost, io: NodeIO, applier: Applier,
     peers: PeerManager, reporter: NodeReporter,
-    makeMember: @escaping @Sendable (consuming Node) -> MemberNode,
-    completion: @escaping (Result<MemberNode, any Error>) -> Void
+    makeMember: @escaping @Sendable (consuming Node) -> OpenMember,
+    completion: @escaping (Result<OpenMember, any Error>) -> Void
   ) {
     self.options = options
     self.host = host
@@ -68,7 +68,7 @@ final class NodeStartup: @unchecked Sendable {
   /// their results are ignored.
   func cancel() { state = .finished }
 
-  private func complete(_ result: Result<MemberNode, any Error>) {
+  private func complete(_ result: Result<OpenMember, any Error>) {
     state = .finished
     completion(result)
   }
@@ -207,7 +207,7 @@ final class NodeStartup: @unchecked Sendable {
       let findings = opened.findings
       let applied = try openStateMachine(of: opened, group: group)
       return (makeMember(opened.start(applied: applied, seed: ~seed, at: now)), findings)
-    } then: { [self] (member: MemberNode, findings: [Finding]) in
+    } then: { [self] (member: OpenMember, findings: [Finding]) in
       for finding in findings {
         reporter.count(finding, addsCorruptFile: member.damage.record(finding))
       }
@@ -226,7 +226,7 @@ final class NodeStartup: @unchecked Sendable {
     }
   }
 
-  private func didOpen(_ member: MemberNode) {
+  private func didOpen(_ member: OpenMember) {
     let status = member.node.status
     if let reason = status.halt { return complete(.failure(NodeError(reason, in: options.path))) }
     let members = status.configuration.configuration.members

@@ -39,7 +39,7 @@ final class PeerManager: @unchecked Sendable {
   }
 
   private var startup: NodeStartup? { context?.stage.startup }
-  private var member: MemberNode? { context?.stage.member }
+  private var member: OpenMember? { context?.stage.member }
 
   func attach(to context: any NodeContext) { self.context = context }
 
@@ -59,7 +59,7 @@ final class PeerManager: @unchecked Sendable {
 
   /// Starts accepting packets once the log is open, and repeats the handshakes so that the peers
   /// learn this node's group ID.
-  func becameMember(_ member: MemberNode) {
+  func becameMember(_ member: OpenMember) {
     let (incarnation, group) = (member.node.incarnation, member.node.group)
     acceptedGroup = group
     listen(
@@ -70,7 +70,7 @@ final class PeerManager: @unchecked Sendable {
   }
 
   /// Updates the connections if the configuration has changed or has been committed.
-  func updateMembers(from member: MemberNode) {
+  func updateMembers(from member: OpenMember) {
     let (index, commit) = (member.node.configurationIndex, member.node.commitIndex)
     guard !addresses.isUpToDate(index, commit: commit) else { return }
     addresses.update(member.node.status.configuration, commit: commit)
@@ -79,7 +79,7 @@ final class PeerManager: @unchecked Sendable {
   }
 
   /// Returns the node's status, with the client addresses that the handshakes have supplied.
-  func status(of member: MemberNode) -> Status {
+  func status(of member: OpenMember) -> Status {
     var status = member.node.status
     for peer in status.members {
       let address = registry.clientAddress(of: peer.incarnation)

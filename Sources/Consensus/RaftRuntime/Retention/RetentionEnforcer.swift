@@ -40,7 +40,7 @@ final class RetentionEnforcer: @unchecked Sendable {
     }
   }
 
-  private func proposeDueCommands(_ member: MemberNode) {
+  private func proposeDueCommands(_ member: OpenMember) {
     let segments = member.node.storage.segments.filter(\.isSealed).map { ($0.firstIndex, $0.bytes) }
     let commands = state.dueCommands(at: host.wallClockMilliseconds, segments: segments)
     guard !commands.isEmpty else { return }

@@ -28,7 +28,7 @@ package enum Evidence: Hashable, Sendable {
 
 /// The facts that determine the verdict for a `SegmentBreak`.
 package struct BreakFacts: Hashable, Sendable {
-  /// The broken frame's position relative to the durable watermark, which is the highest ordinal
+  /// The broken frame's position relative to the durable ordinal, which is the highest ordinal
   /// known to have been synced.
   package enum WatermarkPosition: Hashable, Sendable, CaseIterable {
     /// The broken frame is above the watermark, so only a later frame can prove it was durable.

@@ -85,15 +85,15 @@ package struct RecoveryOptions: Sendable {
   /// per crash.
   package var fullCopyBytesMax: Int
   /// The space reserved for future edits in a rewritten manifest.
-  package var manifestHeadroomBytes: Int
+  package var manifestPreallocationBytes: Int
 
   package init(
     group: UID? = nil, segmentBytes: Int = 1 << 20, fullCopyBytesMax: Int = 256 << 10,
-    manifestHeadroomBytes: Int = 32 << 10
+    manifestPreallocationBytes: Int = 32 << 10
   ) {
     self.group = group
     self.segmentBytes = segmentBytes
     self.fullCopyBytesMax = fullCopyBytesMax
-    self.manifestHeadroomBytes = manifestHeadroomBytes
+    self.manifestPreallocationBytes = manifestPreallocationBytes
   }
 }

@@ -123,23 +123,24 @@ extension RecoveryPlan {
   }
 
   /// The minimum distance between a counter, such as the last index or the manifest edit number,
-  /// and the largest value that the format allows. A log with less headroom refuses to open.
+  /// and the largest value that the format allows. A log with a smaller margin refuses to open.
   ///
   /// A real log never approaches the limits. A corrupt directory might, and incrementing its
   /// counters would then produce values that cannot be decoded.
-  static let counterHeadroom: UInt64 = 1 << 32
+  static let counterMargin: UInt64 = 1 << 32
 
   private static func requireValid(
     _ opened: OpenedLog, path: String
   ) throws(RecoveryError) {
     let state = opened.manifest
     try requireRoundTrip(state, number: opened.manifestPosition.number, path: path)
-    try requireHeadroom(
+    try requireCounterMargin(
       state, sequence: opened.lastSequence, edit: opened.manifestPosition.number,
       term: opened.hardState.term, path: path)
     // The manifest does not record the active segment's end, so check that separately.
     let end = opened.active.end
-    try requireHeadroom(lastIndex: max(end.index, state.previousIndex), term: end.term, path: path)
+    try requireCounterMargin(
+      lastIndex: max(end.index, state.previousIndex), term: end.term, path: path)
     try requireConsistentTerms(state, end, path: path)
   }
 
@@ -170,13 +171,13 @@ extension RecoveryPlan {
 
   /// Throws if the segment sequence, edit number or boot counter is too close to its limit, or if
   /// the term exceeds its limit.
-  static func requireHeadroom(
+  static func requireCounterMargin(
     _ state: ManifestState, sequence: UInt64, edit: UInt64, term: Term, path: String
   ) throws(RecoveryError) {
     let boot = state.boots.last?.counter ?? 0
-    guard sequence <= Layout.sequenceMax - counterHeadroom,
-      edit <= Layout.indexMax - counterHeadroom,
-      boot <= Layout.indexMax - counterHeadroom, term <= Layout.indexMax
+    guard sequence <= Layout.sequenceMax - counterMargin,
+      edit <= Layout.indexMax - counterMargin,
+      boot <= Layout.indexMax - counterMargin, term <= Layout.indexMax
     else {
       throw RecoveryError(
         .corrupt,
@@ -186,10 +187,10 @@ extension RecoveryPlan {
   }
 
   /// Throws if the last entry's index is too close to its limit or its term exceeds the limit.
-  static func requireHeadroom(
+  static func requireCounterMargin(
     lastIndex index: LogIndex, term: Term, path: String
   ) throws(RecoveryError) {
-    guard index <= Layout.indexMax - counterHeadroom, term <= Layout.indexMax else {
+    guard index <= Layout.indexMax - counterMargin, term <= Layout.indexMax else {
       throw RecoveryError(
         .corrupt,
         "\(path) was not modified: the last entry's index or term is too close to its limit "
@@ -204,7 +205,7 @@ extension RecoveryPlan {
   ) throws(RecoveryError) {
     do throws(FormatError) {
       try ManifestEdit.requireEncodable(state.changes)
-      let image = ManifestImage(state: state, number: number, headroom: 0)
+      let image = ManifestImage(state: state, number: number, preallocation: 0)
       let read = try ManifestCopy.scan(image.bytes)
       guard read.state == state, read.isClean else {
         throw FormatError(.inconsistent, "decoding it yields a different state")
@@ -224,7 +225,8 @@ extension RecoveryPlan {
   package static func manifestImage(
     _ state: ManifestState, number: UInt64, _ options: RecoveryOptions
   ) -> (image: ManifestImage, position: ManifestPosition) {
-    let image = ManifestImage(state: state, number: number, headroom: options.manifestHeadroomBytes)
+    let image = ManifestImage(
+      state: state, number: number, preallocation: options.manifestPreallocationBytes)
     return (
       image,
       ManifestPosition(

@@ -2,7 +2,7 @@ import LogBuffers
 import LogFormat
 import LogIO
 
-// Recovery of the active segment. Frames above the durable watermark may exist only in the page
+// Recovery of the active segment. Frames above the durable ordinal may exist only in the page
 // cache, so they are rewritten before the log depends on them.
 extension RecoveryPlanner {
   /// Plans the recovery of the active segment and returns the segment that will receive appends.

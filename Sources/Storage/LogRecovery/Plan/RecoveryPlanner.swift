@@ -183,7 +183,7 @@ struct RecoveryPlanner {
   ) -> VoteFile {
     let files = evidence.votes.compactMap(\.file)
     let verdict = diagnosis.findings.first { $0.file.hasPrefix("vote-") }?.verdict
-    let generationMax = Layout.indexMax - RecoveryPlan.counterHeadroom
+    let generationMax = Layout.indexMax - RecoveryPlan.counterMargin
     if verdict == nil, wasClosed, newLoss == nil, let file = files.first,
       file.generation < generationMax, file.isClusterMember == isMember
     {

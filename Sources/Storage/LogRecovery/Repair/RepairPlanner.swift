@@ -84,13 +84,13 @@ struct RepairPlanner {
     explain(chain, kept)
     try build(chain, kept, using: &generator)
     try RecoveryPlan.requireRoundTrip(state, number: lastEditNumber + 1, path: evidence.path)
-    try requireHeadroom(chain, through: kept.last)
+    try requireCounterMargin(chain, through: kept.last)
     try requireConsistentTerms(through: kept.last)
   }
 
   /// Throws if a counter would be too close to its limit once the repaired log is opened. Opening
   /// increments the boot counter and may use another segment sequence number.
-  private func requireHeadroom(
+  private func requireCounterMargin(
     _ chain: SegmentChain, through index: LogIndex
   ) throws(RecoveryError) {
     var opened = state
@@ -105,9 +105,9 @@ struct RepairPlanner {
     let term = max(votes.max() ?? 0, lastTerm) + (isVoteKnown ? 0 : 1)
     // The repair writes one edit. The next recovery writes a second, and a third if it seals
     // segments.
-    try RecoveryPlan.requireHeadroom(
+    try RecoveryPlan.requireCounterMargin(
       opened, sequence: lastSequence + 1, edit: lastEditNumber + 3, term: term, path: evidence.path)
-    try RecoveryPlan.requireHeadroom(lastIndex: index, term: lastTerm, path: evidence.path)
+    try RecoveryPlan.requireCounterMargin(lastIndex: index, term: lastTerm, path: evidence.path)
   }
 
   /// Throws if an empty last segment records a previous term above the last entry's term. Recovery

@@ -63,7 +63,7 @@ package struct SegmentBreak: Hashable, Sendable {
 
   /// Returns the last index lost at this break. Returns `nil` if that index is unknown, or if
   /// further frames may be missing and no valid frame follows them. `watermark` is the segment's
-  /// durable watermark.
+  /// durable ordinal.
   func lastIndex(durableThrough watermark: UInt32) -> LogIndex? {
     isMissingLaterFrames(durableThrough: watermark) ? nil : lastIndex
   }
@@ -137,7 +137,7 @@ struct FrameBoundary: Hashable, Sendable {
 /// The *valid prefix* is the unbroken chain of frames that starts at the header. `batches` and
 /// `end` describe only this prefix. Frames after the first break are reported separately.
 ///
-/// A segment's *durable watermark* is the highest ordinal that the manifest or a frame in the valid
+/// A segment's *durable ordinal* is the highest ordinal that the manifest or a frame in the valid
 /// prefix records as synced. `Diagnosis` uses it to distinguish corruption from torn writes.
 package struct SegmentScan: Sendable {
   package let header: SegmentHeader

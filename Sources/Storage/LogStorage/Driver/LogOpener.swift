@@ -140,7 +140,7 @@ package enum LogOpener {
     return RecoveryOptions(
       group: group, segmentBytes: segmentBytes,
       fullCopyBytesMax: min(256 << 10, segmentBytes / 2),
-      manifestHeadroomBytes: options.manifestHeadroomBytes)
+      manifestPreallocationBytes: options.manifestPreallocationBytes)
   }
 
   private static func execute(

@@ -111,7 +111,7 @@ public struct EngineOptions: Sendable {
   /// KiB.
   ///
   /// The log rewrites the manifest when this space is used up.
-  public var manifestHeadroomBytes: Int = 32 << 10
+  public var manifestPreallocationBytes: Int = 32 << 10
   /// The size of the reserve file, up to 4 GiB. The default is 2 MiB.
   ///
   /// The reserve file sets aside disk space so that the log can still be opened and compacted on a
@@ -124,10 +124,10 @@ public struct EngineOptions: Sendable {
 
   /// The minimum value of `segmentBytes` and `initialSegmentBytes`: 16 KiB.
   public static let segmentBytesMin = 16 << 10
-  /// The maximum value of `manifestHeadroomBytes`: 16 MiB.
+  /// The maximum value of `manifestPreallocationBytes`: 16 MiB.
   ///
   /// The limit exists because recovery reads the entire manifest into memory.
-  public static let manifestHeadroomBytesMax = 16 << 20
+  public static let manifestPreallocationBytesMax = 16 << 20
   /// The maximum value of `zeroFillBytes`: 1 MiB.
   public static let zeroFillBytesMax = 1 << 20
 
@@ -148,13 +148,14 @@ public struct EngineOptions: Sendable {
         "invalid initial segment size of \(initialSegmentBytes) bytes; initialSegmentBytes must be "
           + "between \(Self.segmentBytesMin) and \(Layout.segmentBytesMax)")
     }
-    guard batchBytesMax >= 1, pendingBytesMax >= 1, manifestHeadroomBytes >= 0, reserveBytes >= 0,
+    guard batchBytesMax >= 1, pendingBytesMax >= 1, manifestPreallocationBytes >= 0,
+      reserveBytes >= 0,
       tailCacheBytesMax >= 0, syncMarkerDelay > .zero, watermarkInterval > .zero
     else {
       throw LogError(
         .invalidOptions,
         "batchBytesMax, pendingBytesMax, syncMarkerDelay and watermarkInterval must be positive; "
-          + "manifestHeadroomBytes, reserveBytes and tailCacheBytesMax must not be negative")
+          + "manifestPreallocationBytes, reserveBytes and tailCacheBytesMax must not be negative")
     }
     if case .interval(let interval) = syncMode, interval <= .zero {
       throw LogError(
@@ -172,12 +173,12 @@ public struct EngineOptions: Sendable {
         "invalid zero fill of \(zeroFillBytes) bytes; zeroFillBytes must be between 0 and "
           + "\(Self.zeroFillBytesMax)")
     }
-    guard manifestHeadroomBytes <= Self.manifestHeadroomBytesMax,
+    guard manifestPreallocationBytes <= Self.manifestPreallocationBytesMax,
       reserveBytes <= Layout.segmentBytesMax
     else {
       throw LogError(
         .invalidOptions,
-        "manifestHeadroomBytes (\(manifestHeadroomBytes), limit \(Self.manifestHeadroomBytesMax)) or reserveBytes "
+        "manifestPreallocationBytes (\(manifestPreallocationBytes), limit \(Self.manifestPreallocationBytesMax)) or reserveBytes "
           + "(\(reserveBytes), limit \(Layout.segmentBytesMax)) is too large")
     }
     try validateQuota()
@@ -185,7 +186,7 @@ public struct EngineOptions: Sendable {
 
   private func validateQuota() throws(LogError) {
     let initialBytes = min(segmentBytes, initialSegmentBytes)
-    let minimum = 4 * initialBytes + reserveBytes + 2 * (manifestHeadroomBytes + Layout.page)
+    let minimum = 4 * initialBytes + reserveBytes + 2 * (manifestPreallocationBytes + Layout.page)
     if let bytesMax, bytesMax < minimum {
       throw LogError(
         .invalidOptions,

@@ -13,8 +13,8 @@ extension LogEngine {
         truncationHistory.record(after: lastRetained)
       }
       for batch in write.batches { tailCache.append(batch.cacheItem) }
-      watermarks.didWriteEntries(through: index, truncatingAfter: write.truncateAfter)
-      watermarks.didWriteRequests(through: tickets.upperBound)
+      writeProgress.didWriteEntries(through: index, truncatingAfter: write.truncateAfter)
+      writeProgress.didWriteRequests(through: tickets.upperBound)
       if syncs {
         didSyncChanges(through: appender.end.ordinal, now: now)
       } else {
@@ -29,7 +29,7 @@ extension LogEngine {
     case .sync(let ordinal, let ticket):
       if ticket != nil { _ = queue.removeFirst() }
       if resetTicket == ticket { resetTicket = nil }
-      if let ticket { watermarks.didWriteRequests(through: ticket) }
+      if let ticket { writeProgress.didWriteRequests(through: ticket) }
       // If this sync made new frames durable, schedule a sync marker to record that for recovery.
       // This applies to the `interval` and `never` modes. In `always` mode, the write itself syncs
       // the frames and schedules the marker.
@@ -46,8 +46,8 @@ extension LogEngine {
       commitManifest(update)
       tailCache.truncate(after: index)
       truncationHistory.record(after: index)
-      watermarks.didTruncate(after: index)
-      watermarks.didPersistRequests(through: ticket)
+      writeProgress.didTruncate(after: index)
+      writeProgress.didPersistRequests(through: ticket)
       activate(record)
     case .reset(let record, let update, let ticket):
       _ = queue.removeFirst()
@@ -57,13 +57,13 @@ extension LogEngine {
       manifestWriter.didResetLog()
       tailCache.truncate(after: 0)
       truncationHistory.record(after: 0)
-      watermarks.didMoveEnd(to: record.previousIndex)
-      watermarks.didPersistRequests(through: ticket)
+      writeProgress.didMoveEnd(to: record.previousIndex)
+      writeProgress.didPersistRequests(through: ticket)
       activate(record)
     case .adopt(let record, let update, let ticket):
       _ = queue.removeFirst()
       didAdopt(record, update, now: now)
-      watermarks.didPersistRequests(through: ticket)
+      writeProgress.didPersistRequests(through: ticket)
     case .flushManifest(let update, let corruptUID):
       let corrupt = manifest.segments.first { $0.uid == corruptUID }
       commitManifest(update)
@@ -73,20 +73,20 @@ extension LogEngine {
       if resetTicket == ticket { resetTicket = nil }
       commitManifest(update)
       terms.compact(through: index)
-      watermarks.didWriteRequests(through: ticket)
+      writeProgress.didWriteRequests(through: ticket)
       didSyncChanges(through: appender.end.ordinal, now: now)
     case .hardState(let contents, let ticket):
       _ = queue.removeFirst()
       hardStateStore.didStore(contents)
       syncCount += 2
-      watermarks.didWriteRequests(through: ticket)
-      if appender.isSynced { watermarks.didPersistRequests(through: ticket) }
+      writeProgress.didWriteRequests(through: ticket)
+      if appender.isSynced { writeProgress.didPersistRequests(through: ticket) }
     case .rewriteVotes:
       hardStateStore.didRewrite(succeeded: true)
     case .close(let update, let ticket):
       commitManifest(update)
       didSync(through: appender.end.ordinal)
-      watermarks.didPersistRequests(through: ticket)
+      writeProgress.didPersistRequests(through: ticket)
       writer = .closed
     case .releaseReserve:
       reserve.didRelease()
@@ -107,7 +107,7 @@ extension LogEngine {
     if !appender.isSynced || options.syncMode == .always { syncCount += 1 }
     appender.commitSync(through: ordinal)
     guard appender.isSynced else { return }
-    watermarks.didSync()
+    writeProgress.didSync()
     syncDeadline = nil
   }
 
@@ -135,7 +135,7 @@ extension LogEngine {
   /// Records that the active segment is synced and ended, and schedules writing its footer.
   mutating func endActiveSegment() {
     appender.commitSync(through: appender.end.ordinal)
-    watermarks.didSync()
+    writeProgress.didSync()
     syncDeadline = nil
     sealer.enqueue(appender.record, footer: appender.footer)
   }

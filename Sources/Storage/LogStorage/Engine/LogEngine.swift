@@ -86,7 +86,7 @@ package struct LogEngine: ~Copyable {
   var compactingThrough: LogIndex = 0
 
   // Results and timers.
-  var watermarks: Watermarks
+  var writeProgress: WriteProgress
   var failures: [FailedRequests] = []
   /// Non-fatal I/O errors from background jobs, kept until the driver logs them.
   var warnings: [StorageError] = []
@@ -107,7 +107,7 @@ package struct LogEngine: ~Copyable {
   /// Creates an engine for a recovered log. `seed` determines segment UIDs and checksum salts.
   package init(_ opened: OpenedLog, options: EngineOptions, seed: UInt64) {
     self.options = options
-    manifestWriter = ManifestWriter(opened, headroomBytes: options.manifestHeadroomBytes)
+    manifestWriter = ManifestWriter(opened, preallocationBytes: options.manifestPreallocationBytes)
     hardStateStore = HardStateStore(opened)
     appender = SegmentAppender(opened.active, group: opened.manifest.group)
     boot = opened.boot
@@ -116,7 +116,8 @@ package struct LogEngine: ~Copyable {
     allocator = SegmentAllocator(options: options, lastSequence: opened.lastSequence, seed: seed)
     tailCache = TailCache(bytesMax: options.tailCacheBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
-    watermarks = Watermarks(durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
+    writeProgress = WriteProgress(
+      durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
     precondition(terms.lastIndex == writtenIndex, "term table does not end at the written index")
   }
 
@@ -136,13 +137,13 @@ package struct LogEngine: ~Copyable {
   package var lastIndex: LogIndex { terms.lastIndex }
   package var lastTerm: Term { terms.lastTerm }
   /// The index of the last entry written, whether or not it is synced.
-  package var writtenIndex: LogIndex { watermarks.writtenIndex }
+  package var writtenIndex: LogIndex { writeProgress.writtenIndex }
   /// The index of the last entry synced.
-  package var durableIndex: LogIndex { watermarks.durableIndex }
+  package var durableIndex: LogIndex { writeProgress.durableIndex }
   /// Every request through this ticket is written, unless it failed.
-  package var writtenTicket: Ticket { watermarks.writtenTicket }
+  package var writtenTicket: Ticket { writeProgress.writtenTicket }
   /// Every request through this ticket is durable, unless it failed.
-  package var durableTicket: Ticket { watermarks.durableTicket }
+  package var durableTicket: Ticket { writeProgress.durableTicket }
   /// The durable term and vote.
   package var hardState: HardState { hardStateStore.stored.hardState }
   /// The durable loss record, which is set while this node may be missing acknowledged entries.
@@ -324,7 +325,7 @@ package struct LogEngine: ~Copyable {
     try requireAppendable()
     guard index >= max(firstIndex, compactingThrough) else {
       throw LogError(
-        .compacted,
+        .trimmed,
         "cannot reset to compacted index \(index): the log begins at "
           + "\(max(firstIndex, compactingThrough + 1))")
     }
@@ -575,7 +576,7 @@ package struct LogEngine: ~Copyable {
 
   func checkInvariants() {
     precondition(firstIndex <= durableIndex + 1, "first index is past the durable entries")
-    watermarks.checkInvariants()
+    writeProgress.checkInvariants()
     // The indices can differ while a request is pending: `lastIndex` changes when an append or
     // truncation is accepted, and `writtenIndex` when it completes.
     let isIdle = queue.isEmpty && writer.isIdle && erasure == nil && poison == nil

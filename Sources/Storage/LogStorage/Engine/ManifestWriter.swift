@@ -45,14 +45,14 @@ struct ManifestWriter: ~Copyable {
   private(set) var position: ManifestPosition
   private var pending: PendingManifestChanges
   /// The space that a rewritten manifest leaves for later edits.
-  private let headroomBytes: Int
+  private let preallocationBytes: Int
 
-  init(_ opened: OpenedLog, headroomBytes: Int) {
+  init(_ opened: OpenedLog, preallocationBytes: Int) {
     state = opened.manifest
     position = opened.manifestPosition
     // Recovery deleted these files without recording that in the manifest.
     pending = PendingManifestChanges(deleted: opened.removed)
-    self.headroomBytes = headroomBytes
+    self.preallocationBytes = preallocationBytes
   }
 
   /// The number of the last durable edit.
@@ -78,7 +78,7 @@ struct ManifestWriter: ~Copyable {
       .encoded(previousChecksum: position.checksum)
     guard !needsRewrite, position.end + edit.bytes.count <= position.fileBytes else {
       var options = RecoveryOptions()
-      options.manifestHeadroomBytes = headroomBytes
+      options.manifestPreallocationBytes = preallocationBytes
       let (image, position) = RecoveryPlan.manifestImage(state, number: number, options)
       return ManifestUpdate(
         state: state, position: position, steps: RecoveryPlan.replaceManifests(image))

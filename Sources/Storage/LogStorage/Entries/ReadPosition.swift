@@ -6,7 +6,7 @@ public enum ReadPosition: Hashable, Sendable {
   case earliest
   /// The entry after the current end of the log.
   case latest
-  /// The first entry at or after this index. The read fails with `compacted` if entries from this
+  /// The first entry at or after this index. The read fails with `trimmed` if entries from this
   /// index onward have been trimmed.
   case index(LogIndex)
   /// The first entry that the snapshot of a `SegmentedLog` does not cover. Without a snapshot, this

@@ -5,7 +5,7 @@ import Synchronization
 /// An asynchronous sequence of the entries of a `SegmentedLog`.
 ///
 /// The sequence delivers each entry once it is written, which may be before it is durable.
-/// Iteration throws `LogError` with `compacted` if the next entry has been trimmed, with `codec` if
+/// Iteration throws `LogError` with `trimmed` if the next entry has been trimmed, with `codec` if
 /// it cannot be decoded, and with `cancelled` if the task is cancelled.
 ///
 /// ## Truncation

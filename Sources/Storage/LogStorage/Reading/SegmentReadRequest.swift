@@ -18,7 +18,7 @@ package struct StoredBatch: Sendable {
 ///
 /// Another thread can execute the request while the engine continues. The read returns the entries
 /// that the log contained when the request was created. If the file no longer exists, the read
-/// assumes that compaction deleted it and throws `compacted`.
+/// assumes that compaction deleted it and throws `trimmed`.
 package struct SegmentReadRequest: Sendable {
   private let record: SegmentRecord
   private let header: SegmentHeader
@@ -66,7 +66,7 @@ package struct SegmentReadRequest: Sendable {
   ///     larger.
   ///   - directory: The log's directory.
   ///   - cache: A cache to share between sequential reads.
-  /// - Throws: `LogError` with `compacted` if the file no longer exists, or with `corrupt` or
+  /// - Throws: `LogError` with `trimmed` if the file no longer exists, or with `corrupt` or
   ///   `storage` if the first batch cannot be read.
   package func read(
     bytesMax: Int, in directory: any StorageDirectory, _ cache: BatchIndexCache = BatchIndexCache()
@@ -80,7 +80,7 @@ package struct SegmentReadRequest: Sendable {
       throw LogError(error)
     } catch let error as StorageError {
       guard error.isNotFound else { throw LogError(error) }
-      throw LogError(.compacted, "entry \(first) was compacted during the read")
+      throw LogError(.trimmed, "entry \(first) was compacted during the read")
     } catch {
       preconditionFailure("unexpected error type: \(error)")
     }

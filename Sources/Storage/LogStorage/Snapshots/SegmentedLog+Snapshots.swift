@@ -31,7 +31,7 @@ extension SegmentedLog {
   /// - Parameters:
   ///   - index: The index of the last entry that the state includes, or 0 for none.
   ///   - capture: Writes the state. It runs on a background thread and may block.
-  /// - Throws: `LogError` with `outOfRange` if that entry is not written; `compacted` if the next
+  /// - Throws: `LogError` with `outOfRange` if that entry is not written; `trimmed` if the next
   ///   entry was trimmed; `codec` if `capture` fails; or `diskFull`, `storage` or `corrupt` if the
   ///   file cannot be written and verified.
   public func saveSnapshot(through index: LogIndex, _ capture: @escaping StateCapture)

@@ -88,7 +88,7 @@ extension LogEngine {
     commitManifest(update)
     if !wasEmpty { endActiveSegment() }
     tailCache.truncate(after: 0)
-    watermarks.didMoveEnd(to: record.previousIndex)
+    writeProgress.didMoveEnd(to: record.previousIndex)
     activate(record)
     // Keep the next segment small. If another received segment follows immediately, a large
     // preallocation would be wasted.

@@ -219,7 +219,7 @@ extension DetachedSegment {
     }
     // Use the highest possible edit number so that no frame can refer to a later edit, which would
     // make the manifest look stale.
-    let manifest = ManifestImage(state: state, number: Layout.indexMax, headroom: 0).bytes
+    let manifest = ManifestImage(state: state, number: Layout.indexMax, preallocation: 0).bytes
     for name in ManifestHeader.names { contents[name] = manifest }
     let vote = VoteFile(
       generation: 0, state: HardState(), incarnation: state.incarnation, group: state.group)

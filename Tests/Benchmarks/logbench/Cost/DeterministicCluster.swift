@@ -95,7 +95,7 @@ final class WorkloadCounter: Sendable {
 /// The payload is allocated up front, so that the counts reflect only the cluster's work.
 final class ClosedLoopClient: Sendable {
   private let counter: WorkloadCounter
-  private let runtime: NodeRuntime
+  private let runtime: NodeHandle
   private let payloads: [Bytes]
   /// Whether to wait for the state machine's result rather than only for the commit.
   private let waitsForApply: Bool

@@ -320,7 +320,7 @@ package struct RepairExplorer {
     var generator = SplitMix64(seed: seed)
     let sizes = RecoveryOptions(
       segmentBytes: options.initialSegmentBytes,
-      manifestHeadroomBytes: options.manifestHeadroomBytes)
+      manifestPreallocationBytes: options.manifestPreallocationBytes)
     do {
       return try RepairPlan.make(
         for: diagnosis, in: disk, accepting: accepting, keep: keep, options: sizes,

@@ -148,7 +148,7 @@ extension StorageExplorer {
       var options = options
       // Use the minimum quota for this segment size, plus up to five pages.
       let segmentBytes = 4 * options.initialSegmentBytes
-      let overheadBytes = options.reserveBytes + 2 * (options.manifestHeadroomBytes + 4096)
+      let overheadBytes = options.reserveBytes + 2 * (options.manifestPreallocationBytes + 4096)
       let quota = segmentBytes + overheadBytes + Int(nextRandom() % 6) * 4096
       let capacity = segmentBytes + Int(nextRandom() % 6) * 4096
       if limit != .disk { options.bytesMax = quota }

@@ -119,7 +119,7 @@ package final class StorageExplorer {
     options.initialSegmentBytes = EngineOptions.segmentBytesMin
     options.entryBytesMax = 8 << 10
     options.batchBytesMax = 8 << 10
-    options.manifestHeadroomBytes = 1 << 10
+    options.manifestPreallocationBytes = 1 << 10
     options.reserveBytes = random.next() % 4 == 0 ? 4096 : 0
     options.compression = random.next() % 4 == 0 ? .lz4 : .none
     options.syncMode =

@@ -8,7 +8,7 @@ package import RaftNode
 ///
 /// Every request completes exactly once, on an unspecified thread. The class is not generic over
 /// the state machine, so that the append path is specialized within this module.
-package final class NodeRuntime: Sendable {
+package final class NodeHandle: Sendable {
   /// The least time that a leadership transfer waits for a new leader after this node steps down.
   private static let successorTimeout = Duration.seconds(5)
   /// How long `readEntries` waits for an entry that is being repaired or has not arrived yet.
@@ -17,7 +17,7 @@ package final class NodeRuntime: Sendable {
   package let leaderTimeout: Duration
   package let host: any NodeHost
   private let applier: Applier
-  private let loop: NodeLoop
+  private let loop: NodeDriver
   /// The same object as `loop.proposals`. Storing it here saves a retain for every proposal.
   private let proposals: ProposalPipeline
   private let dispatcher: StateMachineDispatcher
@@ -39,7 +39,7 @@ package final class NodeRuntime: Sendable {
         machine.replacingTime(in: $0, with: host.wallClockMilliseconds)
       }
     }
-    loop = NodeLoop(
+    loop = NodeDriver(
       options, host: host, directory: directory, applier: applier, leadership: leadership,
       onStop: onStop)
     proposals = loop.proposals
@@ -171,7 +171,7 @@ package final class NodeRuntime: Sendable {
   /// it if further entries had to be read anyway. Call this on the event loop.
   ///
   /// `reply` runs exactly once. After a success, it runs on the reader lane. After a failure, whose
-  /// code is `compacted`, `storage` or `stopped`, it may run before this method returns.
+  /// code is `trimmed`, `storage` or `stopped`, it may run before this method returns.
   package func readEntries(
     from first: LogIndex, through last: LogIndex,
     _ reply: @escaping @Sendable (Result<CommittedPage, ReplicatedLogError>) -> Void
@@ -179,7 +179,7 @@ package final class NodeRuntime: Sendable {
     let promise = Reply<CommittedPage> { result in
       reply(
         result.mapError {
-          [.compacted, .storage, .stopped].contains($0.code)
+          [.trimmed, .storage, .stopped].contains($0.code)
             ? $0 : ReplicatedLogError(.storage, "cannot read entry \(first): \($0.message)")
         })
     }
@@ -234,7 +234,7 @@ package final class NodeRuntime: Sendable {
   }
 
   private func inspect<Value: Sendable>(
-    _ body: @escaping @Sendable (MemberNode) -> Value
+    _ body: @escaping @Sendable (OpenMember) -> Value
   ) async throws(ReplicatedLogError) -> Value? {
     try await onLoop { loop, reply in
       guard !loop.stage.isStopped else { return reply.fail(.stopped) }
@@ -275,7 +275,7 @@ package final class NodeRuntime: Sendable {
 
   /// Runs an administrative request on the event loop, without forwarding it to the leader.
   private func administer<Value: Sendable>(
-    _ request: @escaping @Sendable (NodeLoop, Reply<Value>) -> Void
+    _ request: @escaping @Sendable (NodeDriver, Reply<Value>) -> Void
   ) async throws(ReplicatedLogError) -> Value {
     try await waitingForLeader(isForwarded: false) { reply in
       if !host.execute({ [loop] in request(loop, reply) }) { reply.fail(.stopped) }
@@ -313,7 +313,7 @@ package final class NodeRuntime: Sendable {
 
   /// Runs a request on the event loop and waits for its reply.
   private func onLoop<Value: Sendable>(
-    _ request: @escaping @Sendable (NodeLoop, Reply<Value>) -> Void
+    _ request: @escaping @Sendable (NodeDriver, Reply<Value>) -> Void
   ) async throws(ReplicatedLogError) -> Value {
     try await Promise.awaiting { reply in
       if !host.execute({ [loop] in request(loop, reply) }) { reply.fail(.stopped) }

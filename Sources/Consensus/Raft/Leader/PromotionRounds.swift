@@ -9,7 +9,7 @@ import LogFormat
 /// The limit starts at one election timeout, so that the new voter delays commits no longer than an
 /// election would. It doubles when rounds stop getting significantly shorter, so that clusters with
 /// slow disks or links can still add voters.
-struct CatchUp {
+struct PromotionRounds {
   /// The leader's last index at the start of this round.
   private var target: LogIndex
   private var roundStart: Duration
@@ -34,7 +34,7 @@ struct CatchUp {
     if elapsed <= limit { return true }
     // Keep the limit as long as each round is at least 25% shorter than the previous one.
     let hasPlateaued = self.previousDuration.map { elapsed * 4 > $0 * 3 } ?? false
-    self = CatchUp(to: last, at: now, within: hasPlateaued ? limit * 2 : limit)
+    self = PromotionRounds(to: last, at: now, within: hasPlateaued ? limit * 2 : limit)
     self.previousDuration = elapsed
     return false
   }

@@ -36,7 +36,7 @@ public struct SnapshotInfo: Hashable, Sendable {
 ///   then equals `min(commit, durable)`.
 /// - Committed entries are never truncated.
 /// - The active configuration is the latest one that was appended and not truncated.
-struct ReplicaLog {
+struct LogMetadata {
   private(set) var terms: TermTable
   private(set) var tail: CachedTail
   private(set) var configurations: ConfigurationHistory

@@ -12,7 +12,7 @@ import RaftNode
 /// - All effects of an event are dispatched before the next event is delivered. If an effect stops
 ///   the node, the remaining effects and events are dropped.
 /// - The event loop never blocks. Blocking work runs on a lane and reports back with an event.
-final class NodeLoop: NodeContext, @unchecked Sendable {
+final class NodeDriver: NodeContext, @unchecked Sendable {
   /// How long a graceful shutdown waits for pending requests, unless the node is known to be slow.
   private static let drainTimeoutMin = Duration.seconds(1)
   private static let capacityInterval = Duration.milliseconds(100)
@@ -90,17 +90,17 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     startup.begin()
   }
 
-  /// Wraps an opened node in a `MemberNode`.
+  /// Wraps an opened node in a `OpenMember`.
   ///
   /// This runs on the lane that opens the log, so it must not access mutable state.
-  private func makeMember(_ node: consuming Node) -> MemberNode {
+  private func makeMember(_ node: consuming Node) -> OpenMember {
     let (applied, group) = (node.status.applied, node.group)
     let archiver = options.archive.map {
       Archiver(
         $0, group: group, host: host, directory: io.directory,
         reporter: ArchiveReporter(options, $0), context: self)
     }
-    return MemberNode(
+    return OpenMember(
       node,
       applyScheduler: ApplyScheduler(
         applier, applied: applied, host: host, io: io, reporter: reporter, context: self,
@@ -111,7 +111,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
       archiver: archiver)
   }
 
-  private func run(_ member: MemberNode) {
+  private func run(_ member: OpenMember) {
     stage = .member(member)
     member.archiver?.start(member)
     reporter.started(member.node, at: options.localAddress)
@@ -192,7 +192,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   }
 
   /// Lets the components react to the node's new state.
-  private func didDrainEvents(_ member: MemberNode) {
+  private func didDrainEvents(_ member: OpenMember) {
     peers.updateMembers(from: member)
     // Write the snapshot at full speed if disk space is low, because compaction cannot free space
     // until the snapshot is complete.
@@ -220,7 +220,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     scheduleDeadline(member)
   }
 
-  private func scheduleDeadline(_ member: MemberNode) {
+  private func scheduleDeadline(_ member: OpenMember) {
     guard let deadline = member.node.deadline, member.timer.arm(for: deadline) else { return }
     host.execute(at: deadline) { [self] in
       stage.member?.timer.fired(for: deadline)
@@ -230,7 +230,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
 
   // MARK: Effects
 
-  private func execute(_ effect: NodeEffect, _ member: MemberNode) {
+  private func execute(_ effect: NodeEffect, _ member: OpenMember) {
     switch effect {
     case .send(let packet): if !host.send(packet) { step(.notSent(packet.envelope)) }
     case .sendChunk(let envelope, let file): io.sendChunk(envelope, of: file, context: self)
@@ -266,7 +266,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     }
   }
 
-  private func handle(_ report: NodeReport, _ member: MemberNode) {
+  private func handle(_ report: NodeReport, _ member: OpenMember) {
     switch report {
     case .corrupt(let file, let fault, let unreadable):
       let damaged = DamagedFile(
@@ -294,7 +294,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
   }
 
   /// Reports the repair of the files that were damaged at startup and need no further work.
-  private func resolveFindings(_ member: MemberNode) {
+  private func resolveFindings(_ member: OpenMember) {
     let findings = member.damage.pendingFindings
     let repairing = Set(findings.filter { member.node.isRepairing($0) }.map(\.file))
     for finding in findings where !repairing.contains(finding.file) {
@@ -302,7 +302,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     }
   }
 
-  private func fileRepaired(_ file: String, _ member: MemberNode) {
+  private func fileRepaired(_ file: String, _ member: OpenMember) {
     guard member.damage.markRepaired(file) else { return }
     member.scrubs.recordRepair()
     reporter.fileRepaired(file)
@@ -328,7 +328,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     step(.scrub)
   }
 
-  private func member(orFail reply: Reply<some Sendable>) -> MemberNode? {
+  private func member(orFail reply: Reply<some Sendable>) -> OpenMember? {
     if let member = stage.member { return member }
     reply.fail(ReplicatedLogError(stage.rejection))
     return nil
@@ -383,7 +383,7 @@ final class NodeLoop: NodeContext, @unchecked Sendable {
     if !isStopping { finish(failure) }
   }
 
-  private func logClosed(_ member: MemberNode) {
+  private func logClosed(_ member: OpenMember) {
     if failure == nil, let fault = member.node.diskFault {
       haltReason = fault
       failure = NodeError(haltReason)

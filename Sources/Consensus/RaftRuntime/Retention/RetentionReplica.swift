@@ -4,7 +4,7 @@ package import LogStorage
 
 /// Maintains the `RetentionState` of a plain replicated log, which is all that its snapshots
 /// contain. Its proposers and readers receive `Void`.
-package final class LogReplica: ReplicaState, @unchecked Sendable {
+package final class RetentionReplica: ReplicaState, @unchecked Sendable {
   private var state = RetentionState()
 
   package init() {}

@@ -6,7 +6,7 @@ import RaftTransport
 import SystemPackage
 
 /// Generates client load for fault-injection tests and checks the resulting history.
-struct Workload: ParsableCommand {
+struct WorkloadCommand: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "workload",
     abstract: "Runs clients against a live cluster and checks that the history is linearizable.",

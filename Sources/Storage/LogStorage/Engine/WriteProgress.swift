@@ -3,7 +3,7 @@ import LogFormat
 /// Tracks how much of the log is written and how much is durable, by entry index and by ticket.
 ///
 /// Invariant: neither durable value exceeds its written counterpart.
-struct Watermarks: ~Copyable {
+struct WriteProgress: ~Copyable {
   /// The index of the last entry written, whether or not it is synced.
   private(set) var writtenIndex: LogIndex
   /// The index of the last entry synced.

@@ -5,7 +5,7 @@ import RaftNode
 /// The `Node`, together with the runtime state that exists only while its log is open.
 ///
 /// One thread at a time accesses it: first the lane that opens the log, then the event loop.
-final class MemberNode: @unchecked Sendable {
+final class OpenMember: @unchecked Sendable {
   /// The state that each event modifies. One exclusivity check covers all of it.
   private struct Stepper: ~Copyable {
     var node: Node

@@ -10,9 +10,9 @@ import Testing
 ///
 /// `RecoveryPlan.requireValid` must fail before recovery writes anything that could not be read
 /// back.
-@Suite struct CounterHeadroomTests {
+@Suite struct CounterMarginTests {
   /// The minimum distance that recovery requires between a counter and its limit.
-  private static let headroom: UInt64 = 1 << 32
+  private static let margin: UInt64 = 1 << 32
 
   /// Creates a log with one durable entry, so that recovery keeps the active segment.
   private func makeLog() throws -> LogFixture {
@@ -44,9 +44,9 @@ import Testing
   }
 
   @Test(arguments: CounterKind.allCases)
-  private func counterWithoutHeadroomPreventsOpen(_ counter: CounterKind) throws {
+  private func counterWithoutMarginPreventsOpen(_ counter: CounterKind) throws {
     let max = counter == .sequence ? Layout.sequenceMax : Layout.indexMax
-    let last = max - Self.headroom
+    let last = max - Self.margin
     let opened = try LogFixture.open(try makeLog(counter, reaching: last).disk).opened
     switch counter {
     case .sequence: #expect(opened.lastSequence == last)
@@ -99,8 +99,8 @@ import Testing
 
   /// The log refuses to open if its last index is too close to the limit. The manifest does not
   /// record that index, so the problem used to go undetected until the first append.
-  @Test func lastIndexWithoutHeadroomPreventsOpen() throws {
-    let last = Layout.indexMax - Self.headroom
+  @Test func lastIndexWithoutMarginPreventsOpen() throws {
+    let last = Layout.indexMax - Self.margin
     for (index, isRejected) in [(last, false), (last + 1, true), (Layout.indexMax - 1, true)] {
       var log = try LogFixture()
       var state = log.state
@@ -190,11 +190,11 @@ import Testing
   /// Repair fails if the next open would find the boot counter or the term too close to its limit.
   /// Repair used to succeed and leave a log that could not be opened.
   @Test(arguments: [false, true])
-  func repairRequiresHeadroomForNextOpen(_ isRejected: Bool) throws {
+  func repairRequiresMarginForNextOpen(_ isRejected: Bool) throws {
     // Opening increments the boot counter.
     var log = try makeCorruptLog()
     var state = log.state
-    state.boots = [Boot(counter: Layout.indexMax - Self.headroom - (isRejected ? 0 : 1), random: 1)]
+    state.boots = [Boot(counter: Layout.indexMax - Self.margin - (isRejected ? 0 : 1), random: 1)]
     try log.rewriteManifests(state)
     try expectRepair(of: log, isRejected: isRejected)
     // Opening increments the term if the vote is lost.
