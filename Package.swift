@@ -153,7 +153,7 @@ let package = Package(
     tests("LogIO"),
     tests("LogRecovery", "RaftSimulation"),
     tests("LogStorage", "RaftSimulation", inMemoryLogging, exclude: ["Golden"]),
-    tests("Raft", "RaftSimulation", exclude: ["Scenarios"]),
+    tests("Raft", "RaftSimulation", exclude: ["README.md", "Scenarios"]),
     tests("RaftNode", "RaftSimulation"),
     tests("RaftRuntime", "SimulatedIO"),
     tests("RaftTransport", "RaftLog", "RaftClusterTools", nio("NIOEmbedded"), inMemoryLogging),

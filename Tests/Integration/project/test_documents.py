@@ -15,6 +15,7 @@ DOCUMENTS = [
         "Docs/Examples/*.md",
         "Docs/Guides/*.md",
         "Docs/Internals/*.md",
+        "Tests/Unit/**/README.md",
     )
     for path in sorted(REPOSITORY.glob(pattern))
 ]

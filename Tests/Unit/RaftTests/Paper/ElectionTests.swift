@@ -5,7 +5,7 @@ import Testing
 
 /// Tests terms and leader election. Quotations are from the Raft paper, sections 5.1 and 5.2.
 ///
-/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
+/// Regression numbers refer to the table of known Raft bugs in `RaftTests/README.md`.
 @Suite struct ElectionTests {
   private var withoutPreVote: RaftOptions {
     var options = RaftOptions()

@@ -5,7 +5,7 @@ import Testing
 
 /// Tests leadership transfer (Raft dissertation 3.10).
 ///
-/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
+/// Regression numbers refer to the table of known Raft bugs in `RaftTests/README.md`.
 @Suite struct LeadershipTransferTests {
   private func makeCluster(_ voters: Int = 3) throws -> CoreCluster {
     let cluster = CoreCluster(voters: voters)

@@ -5,7 +5,7 @@ import Testing
 
 /// Tests membership changes (Raft paper section 6, dissertation chapter 4).
 ///
-/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
+/// Regression numbers refer to the table of known Raft bugs in `RaftTests/README.md`.
 @Suite struct MembershipTests {
   private func member(_ id: NodeID) -> Member { CoreCluster.member(id) }
 

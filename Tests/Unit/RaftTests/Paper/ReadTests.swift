@@ -5,7 +5,7 @@ import Testing
 
 /// Tests linearizable reads with ReadIndex. Quotations are from the Raft dissertation, section 6.4.
 ///
-/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
+/// Regression numbers refer to the table of known Raft bugs in `RaftTests/README.md`.
 @Suite struct ReadTests {
   /// "If the leader has not yet marked an entry from its current term committed, it waits until it
   /// has done so" (regression 24).

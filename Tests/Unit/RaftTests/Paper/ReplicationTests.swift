@@ -6,7 +6,7 @@ import Testing
 /// Tests log replication and flow control. Quotations are from the Raft paper, sections 5.3 and
 /// 5.5.
 ///
-/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
+/// Regression numbers refer to the table of known Raft bugs in `RaftTests/README.md`.
 @Suite struct ReplicationTests {
   /// "The leader appends the command to its log as a new entry, then issues AppendEntries RPCs in
   /// parallel to each of the other servers to replicate the entry."

@@ -5,7 +5,7 @@ import Testing
 
 /// Tests the rules that protect committed entries (Raft paper section 5.4).
 ///
-/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
+/// Regression numbers refer to the table of known Raft bugs in `RaftTests/README.md`.
 @Suite struct SafetyTests {
   /// "The voter denies its vote if its own log is more up-to-date than that of the candidate." Logs
   /// are compared by last term, then by length (section 5.4.1).

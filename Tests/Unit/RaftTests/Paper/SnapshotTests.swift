@@ -5,7 +5,7 @@ import Testing
 
 /// Tests log compaction and snapshot transfer. Quotations are from the Raft paper, section 7.
 ///
-/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
+/// Regression numbers refer to the table of known Raft bugs in `RaftTests/README.md`.
 @Suite struct SnapshotTests {
   private var smallChunks: RaftOptions {
     var options = RaftOptions()

@@ -7,7 +7,7 @@ import Testing
 ///
 /// Quotations are from the Raft dissertation, sections 4.2.3, 6.2 and 9.6.
 ///
-/// Regression numbers refer to the table of known Raft bugs in `Docs/Internals/Raft.md`.
+/// Regression numbers refer to the table of known Raft bugs in `RaftTests/README.md`.
 @Suite struct StabilityTests {
   // MARK: Pre-vote (9.6)
 
