@@ -1,5 +1,5 @@
-# Prometheus alert rules for one cluster, scraped as the job "raftlog". Docs/Guides/Operations.md
-# describes the metrics and the remedies.
+# Prometheus alert rules for one cluster, scraped as the job "raftlog". In Docs/Guides,
+# ServerReference.md describes the metrics, and Operations.md the remedies.
 groups:
   - name: raftlog-availability
     rules:
