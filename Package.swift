@@ -142,7 +142,6 @@ let package = Package(
       nio("NIOHTTP1")),
     program(
       "Tests/Benchmarks/logbench", "RESPServer", "RaftClusterTools", "RaftLogTesting",
-      "RaftSimulation",
       "CLogProbe", nio("NIOEmbedded")),
 
     .target(

@@ -12,10 +12,10 @@
 #ifndef __linux__
 
 int cprobe_replicate(const char *directory, int over_sockets, unsigned clients, unsigned pipeline,
-                     size_t value_bytes, uint64_t extra_cpu_ns, uint64_t nanoseconds_max,
-                     uint32_t *latencies, size_t latencies_max, struct cprobe_result *result) {
+                     size_t value_bytes, uint64_t nanoseconds_max, uint32_t *latencies,
+                     size_t latencies_max, struct cprobe_result *result) {
   (void)directory, (void)over_sockets, (void)clients, (void)pipeline, (void)value_bytes;
-  (void)nanoseconds_max, (void)extra_cpu_ns, (void)latencies, (void)latencies_max, (void)result;
+  (void)nanoseconds_max, (void)latencies, (void)latencies_max, (void)result;
   errno = ENOTSUP;
   return -1;
 }
@@ -77,19 +77,10 @@ static int append(struct bytes *bytes, const char *data, size_t count) {
   return 0;
 }
 
-// MARK: Simulated CPU cost
-
 static uint64_t cpu_time(clockid_t clock) {
   struct timespec t;
   clock_gettime(clock, &t);
   return (uint64_t)t.tv_sec * 1000000000u + (uint64_t)t.tv_nsec;
-}
-
-// Consumes CPU time on the calling thread, to stand in for the work of a real log.
-static void spin(uint64_t nanoseconds) {
-  if (nanoseconds == 0) return;
-  uint64_t end = cpu_time(CLOCK_THREAD_CPUTIME_ID) + nanoseconds;
-  while (cpu_time(CLOCK_THREAD_CPUTIME_ID) < end) continue;
 }
 
 // MARK: Log files
@@ -130,8 +121,6 @@ struct follower {
   struct file file;
   int socket;
   size_t record_bytes, capacity;
-  // The simulated CPU cost per record.
-  uint64_t extra_cpu_ns;
   char *buffer;
   pthread_t thread;
 };
@@ -148,7 +137,6 @@ static void *follower_main(void *argument) {
     buffered += (size_t)bytes_read;
     size_t complete = buffered / follower->record_bytes * follower->record_bytes;
     if (complete == 0) continue;
-    spin(complete / follower->record_bytes * follower->extra_cpu_ns);
     if (write_and_sync(&follower->file, follower->buffer, complete) != 0) break;
     last += complete / follower->record_bytes;
     if (write(follower->socket, &last, sizeof last) != sizeof last) break;
@@ -287,8 +275,6 @@ struct outbox {
 
 struct leader {
   size_t record_bytes;
-  // The simulated CPU cost, charged twice per record: on dispatch and on reply.
-  uint64_t extra_cpu_ns;
   struct outbox outboxes[FOLLOWERS];
   struct disk *disk;
   struct clients *clients;
@@ -320,7 +306,6 @@ static int add_record(struct leader *leader, uint32_t client, const char *data) 
 static int dispatch_batch(struct leader *leader) {
   struct disk *disk = leader->disk;
   struct bytes *batch = &leader->batch;
-  spin(batch->count / leader->record_bytes * leader->extra_cpu_ns);
   pthread_mutex_lock(&disk->lock);
   int status = append(&disk->pending, batch->start, batch->count);
   disk->last = leader->last;
@@ -399,10 +384,6 @@ static int reply_to_client(struct leader *leader, uint64_t end) {
 
 static int advance_commit(struct leader *leader) {
   uint64_t end = quorum_index(leader);
-  if (leader->extra_cpu_ns > 0 && end > leader->committed) {
-    spin((end - leader->committed) * leader->extra_cpu_ns);
-    leader->time = now();
-  }
   while (leader->committed < end) {
     if (leader->over_sockets) {
       if (reply_to_client(leader, end) != 0) return -1;
@@ -486,17 +467,13 @@ static void *checked_calloc(size_t count, size_t size, int *failed) {
 
 // Creates the files, buffers and connections. Returns 0, or -1 with errno set. The caller must call
 // `destroy_cluster` in either case.
-static int init_cluster(struct cluster *cluster, const char *directory, int over_sockets,
-                        uint64_t extra_cpu_ns) {
+static int init_cluster(struct cluster *cluster, const char *directory, int over_sockets) {
   struct clients *clients = &cluster->clients;
   struct leader *leader = &cluster->leader;
   size_t slots = (size_t)clients->count * clients->pipeline,
          capacity = slots * clients->record_bytes;
   int failed = 0;
-  // The leader spends a quarter of the simulated CPU cost on dispatch and a quarter on reply. The
-  // followers share the other half.
   *leader = (struct leader){.record_bytes = clients->record_bytes,
-                            .extra_cpu_ns = extra_cpu_ns / 4,
                             .clients = clients,
                             .disk = &cluster->disk,
                             .over_sockets = over_sockets,
@@ -512,7 +489,6 @@ static int init_cluster(struct cluster *cluster, const char *directory, int over
     cluster->followers[i].buffer = checked_calloc(capacity, 1, &failed);
     cluster->followers[i].capacity = capacity;
     cluster->followers[i].record_bytes = clients->record_bytes;
-    cluster->followers[i].extra_cpu_ns = extra_cpu_ns / 2 / FOLLOWERS;
   }
   if (failed) return -1;
   for (unsigned i = 0; i < clients->count; i++)
@@ -602,8 +578,8 @@ static void destroy_cluster(struct cluster *cluster) {
 }
 
 int cprobe_replicate(const char *directory, int over_sockets, unsigned clients, unsigned pipeline,
-                     size_t value_bytes, uint64_t extra_cpu_ns, uint64_t nanoseconds_max,
-                     uint32_t *latencies, size_t latencies_max, struct cprobe_result *result) {
+                     size_t value_bytes, uint64_t nanoseconds_max, uint32_t *latencies,
+                     size_t latencies_max, struct cprobe_result *result) {
   struct cluster *cluster = calloc(1, sizeof *cluster);
   if (cluster == NULL) return -1;
   pthread_mutex_init(&cluster->disk.lock, NULL);
@@ -614,7 +590,7 @@ int cprobe_replicate(const char *directory, int over_sockets, unsigned clients, 
                                       .nanoseconds_max = nanoseconds_max,
                                       .latencies = latencies,
                                       .latencies_max = latencies_max};
-  int status = init_cluster(cluster, directory, over_sockets, extra_cpu_ns);
+  int status = init_cluster(cluster, directory, over_sockets);
   uint64_t before = cpu_time(CLOCK_PROCESS_CPUTIME_ID);
   if (status == 0) status = run_cluster(cluster);
   int error = errno;

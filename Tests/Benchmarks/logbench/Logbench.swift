@@ -19,8 +19,8 @@ struct Logbench: ParsableCommand {
     commandName: "logbench",
     abstract: "Benchmarks raftlog and compares it with raw device performance.",
     subcommands: [
-      All.self, Wal.self, Cluster.self, Curves.self, Failover.self, Recover.self, CatchUp.self,
-      Streams.self, Core.self, Cost.self, ReplayOnce.self, CostOnce.self,
+      All.self, Wal.self, Cluster.self, Failover.self, Recover.self, CatchUp.self,
+      Streams.self, Cost.self, ReplayOnce.self, CostOnce.self,
     ])
 
   static func main() {

@@ -12,6 +12,9 @@ from harness.output import has_line
 from harness.process import TIMEOUT, Exit, run, spawn, wait_until
 from harness.sample import select
 
+# The default tier does not build logbench.
+pytestmark = pytest.mark.extended
+
 FAILURE = 1
 CLUSTER = "cluster --seconds 0.2 --rounds 2 --clients 4"
 BRIEFLY = "--seconds 0.1 --rounds 1"
@@ -44,16 +47,14 @@ def check_cluster(arguments, is_expected, status=Exit.OK):
     [
         ("embedded", "raftlog"),
         ("daemons --pipeline 4", "raftlog"),
-        pytest.param("daemons", "baseline", marks=pytest.mark.extended),
-        pytest.param("daemons --pipeline 16", "baseline", marks=pytest.mark.extended),
-        pytest.param("embedded --loaded-baseline", "loaded baseline", marks=pytest.mark.extended),
+        ("daemons", "baseline"),
+        ("daemons --pipeline 16", "baseline"),
     ],
 )
 def test_cluster_reports_throughput(arguments, row):
     check_cluster(arguments, lambda result: has_line(result.stdout, f"^{row} +4 +[1-9]"))
 
 
-@pytest.mark.extended
 def test_cluster_reports_the_ratio_to_the_device_as_json():
     def has_ratio(result):
         return any(row["ratio"] is not None for row in select(result, program="device", clients=4))
@@ -61,7 +62,6 @@ def test_cluster_reports_the_ratio_to_the_device_as_json():
     check_cluster("--json", has_ratio)
 
 
-@pytest.mark.extended
 def test_cluster_reports_an_external_benchmark():
     check_cluster(
         "--compare 'other=echo ops/s=100 p50=5us p99=2ms'",
@@ -73,7 +73,7 @@ def test_cluster_reports_an_external_benchmark():
     "command, message",
     [
         ("echo nothing", "other.*ops/s=.*recs/s=.*nothing"),
-        pytest.param("./no-such-program", "status 127", marks=pytest.mark.extended),
+        ("./no-such-program", "status 127"),
     ],
 )
 def test_cluster_fails_if_an_external_benchmark_gives_no_result(command, message):
@@ -110,26 +110,40 @@ def test_sigterm_leaves_no_nodes_or_files(scratch):
     wait_until(lambda: node_count() == 0, "all nodes have exited")
 
 
-@pytest.mark.parametrize(
-    "command, label",
-    [("recover", "killed"), pytest.param("catchup", "lagging", marks=pytest.mark.extended)],
-)
+@pytest.mark.parametrize("command, label", [("recover", "killed"), ("catchup", "lagging")])
 def test_rejoin_benchmark_reports_a_row(command, label):
     result = logbench(f"{command} --bytes 8388608 --rounds 1")
     assert has_line(result.stdout, f"{label}[a-z, ]* [1-9]")
 
 
-@pytest.mark.extended
-def test_wal_reports_the_loaded_baseline():
-    result = logbench(f"wal --loaded-baseline --scenario '16 threads' {BRIEFLY}")
-    assert has_line(result.stdout, r"^1 KiB, 16 threads +[\d.]+ .* [\d.]+-[\d.]*[1-9]\d*$")
+def test_wal_compares_appends_with_the_device():
+    result = logbench(f"wal --only append --scenario ', 16 ' --json {BRIEFLY}")
+    for scenario in ("1 KiB, 16 threads", "1 KiB, 16 tasks"):
+        [log] = select(result, scenario=scenario, program="raftlog")
+        [device] = select(result, scenario=scenario, program="device")
+        assert 0 < log["syncs_per_second"] <= log["ops_per_second"]
+        ratio = log["ops_per_second"] / device["ops_per_second"]
+        assert device["ratio"] == pytest.approx(ratio, abs=0.001)
 
 
-@pytest.mark.extended
+@pytest.mark.parametrize(
+    "arguments, scenarios",
+    [
+        ("replay --replay-bytes 4000000", ["cold", "warm"]),
+        ("open --open-bytes 11000000", ["after close", "after kill"] * 2),
+    ],
+)
+def test_wal_reports_replay_and_open(arguments, scenarios):
+    *rows, host = logbench(f"wal --only {arguments} --rounds 1 --json").records
+    assert [row["scenario"] for row in rows] == scenarios
+    assert rows[-1]["ratio"] > 0
+    assert host["part"] == "host"
+
+
 def test_wal_reports_an_external_benchmark():
     external = "other=echo recs/s=700 p50=5us p99=2ms {dir}/file"
     result = logbench(f"wal --only append --scenario '1 KiB x 1 ' --compare '{external}' {BRIEFLY}")
-    assert has_line(result.stdout, "^  other +700 .* 5 +2000 *$")
+    assert has_line(result.stdout, "^  other +700 +700-700 +5 +2000 ")
 
 
 @pytest.mark.linux
@@ -165,21 +179,10 @@ def test_streams_checks_the_free_disk_space_first():
     assert not result.stdout
 
 
-def test_core_reports_throughput():
-    assert has_line(logbench("core --entries 10000 --rounds 1").stdout, r"^ +3 +64 +4 +[\d.]*[1-9]")
-
-
 def test_failover_reports_a_median_as_json():
     assert logbench("failover --rounds 1 --json").records[0]["median_ms"] >= 1
 
 
-@pytest.mark.extended
-def test_curves_reports_points():
-    result = logbench(f"curves --only members {BRIEFLY}")
-    assert has_line(result.stdout, "^members +7 +[1-9]")
-
-
-@pytest.mark.extended
 @pytest.mark.linux
 @pytest.mark.needs("valgrind", "strip")
 def test_cost_fails_when_the_budget_is_exceeded():
@@ -189,7 +192,6 @@ def test_cost_fails_when_the_budget_is_exceeded():
     assert "cost budget exceeded\n  " in result.stderr
 
 
-@pytest.mark.extended
 def test_all_compares_a_measurement_with_its_target():
     result = logbench("all --quick --only failover")
     assert has_line(result.stdout, r"leader.* <= 350 ms +\d+ ms .* (met|missed)$")

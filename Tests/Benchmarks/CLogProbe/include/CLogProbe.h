@@ -14,7 +14,7 @@ struct cprobe_result {
   uint64_t operations;
   uint64_t bytes;
   uint64_t nanoseconds;
-  /// The CPU time used. Only `cprobe_shared_append` and `cprobe_replicate` measure it.
+  /// The CPU time used. Only `cprobe_replicate` measures it.
   uint64_t cpu_nanoseconds;
 };
 
@@ -33,15 +33,6 @@ int cprobe_append(const char *path, size_t size, int direct, uint64_t operations
                   uint64_t nanoseconds_max, uint64_t *offset, uint32_t *latencies,
                   size_t latencies_max, struct cprobe_result *result);
 
-/// Appends records from `appenders` threads with group commit, for `nanoseconds_max`.
-///
-/// Unlike `cprobe_append`, this includes the overheads of a real log. The file is recreated with
-/// `bytes` of unwritten extents, small writes are followed by zero fill, and each thread blocks
-/// until its record is synced. Each write also spins for `extra_cpu_ns` nanoseconds.
-int cprobe_shared_append(const char *path, uint64_t bytes, size_t record_bytes, unsigned appenders,
-                         int direct, uint64_t extra_cpu_ns, uint64_t nanoseconds_max,
-                         struct cprobe_result *result);
-
 /// Reads a file sequentially in chunks of `size` bytes.
 ///
 /// Stops at the end of the file or after `length` bytes, rounded up to a multiple of 4096.
@@ -57,8 +48,7 @@ int64_t cprobe_cached_bytes(const char *path);
 /// Runs a minimal three-node replicated log in this process for `nanoseconds_max`.
 ///
 /// The leader commits a record and replies to its client once two nodes have synced the record. The
-/// nodes use temporary files in `directory`. To simulate CPU work, they spin for a total of
-/// `extra_cpu_ns` nanoseconds per record, half on the leader and half on the followers.
+/// nodes use temporary files in `directory`.
 ///
 /// Each client sends `pipeline` records and waits for their replies before it sends more. If
 /// `over_sockets` is set, the clients connect over TCP from a separate thread. Otherwise they run
@@ -67,7 +57,7 @@ int64_t cprobe_cached_bytes(const char *path);
 ///
 /// The caller must ignore SIGPIPE. Fails with ENOTSUP on platforms without epoll(7).
 int cprobe_replicate(const char *directory, int over_sockets, unsigned clients, unsigned pipeline,
-                     size_t value_bytes, uint64_t extra_cpu_ns, uint64_t nanoseconds_max,
-                     uint32_t *latencies, size_t latencies_max, struct cprobe_result *result);
+                     size_t value_bytes, uint64_t nanoseconds_max, uint32_t *latencies,
+                     size_t latencies_max, struct cprobe_result *result);
 
 #endif

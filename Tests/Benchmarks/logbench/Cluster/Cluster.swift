@@ -1,13 +1,8 @@
 import ArgumentParser
 import LogFormat
-import LogStorage
 import RaftLogToolSupport
 
 struct Cluster: ParsableCommand {
-  enum Kind: String, ExpressibleByArgument, CaseIterable {
-    case embedded, daemons
-  }
-
   static let configuration = CommandConfiguration(
     abstract: "Measures the write throughput and latency of a three-node cluster on this host.",
     discussion: """
@@ -24,7 +19,7 @@ struct Cluster: ParsableCommand {
       """)
 
   @Argument(help: "How to run the nodes.")
-  var kind = Kind.embedded
+  var kind = ClusterBenchmark.Kind.embedded
 
   @Option(help: "The client counts to measure, separated by commas.")
   var clients = ClientCounts([1, 16, 64, 256])
@@ -46,9 +41,6 @@ struct Cluster: ParsableCommand {
     help: "A program to compare with, as NAME=COMMAND. Repeatable. A failed run is retried twice.")
   var externalBenchmarks: [ExternalBenchmark] = []
 
-  @Flag(help: "Also measure the baseline with its CPU time per operation raised to raftlog's.")
-  var loadedBaseline = false
-
   @OptionGroup var common: CommonOptions
 
   func validate() throws {
@@ -65,33 +57,25 @@ struct Cluster: ParsableCommand {
         "\(TextFormat.bytes(inFlightBytes)) would be in flight at once "
           + "(limit \(TextFormat.bytes(256 << 20))); reduce --clients, --pipeline or --bytes.")
     }
-    guard seconds > 0, seconds <= 600, (1...1000).contains(rounds) else {
-      throw ValidationError(
-        "--seconds must be greater than 0 and at most 600, and --rounds between 1 and 1000.")
-    }
+    try schedule.validate()
   }
 
   func run() throws {
-    try common.run { workspace in
-      var report = Report(json: common.json, format: "logbench.cluster/1", legend: Self.legend)
-      let before = workspace.hostCounters
+    try common.report("logbench.cluster/1", legend: Self.legend) { workspace, report in
       let bench = ClusterBenchmark(
-        workspace: workspace, baseline: ReplicationBaseline(overSockets: kind == .daemons),
-        load: ClientLoad(bytes: bytes, pipeline: pipeline), seconds: seconds, rounds: rounds,
-        externalBenchmarks: externalBenchmarks,
-        includesLoadedBaseline: loadedBaseline)
-      switch kind {
-      case .embedded: try bench.run(clients.values, &report) { try EmbeddedCluster(in: $0) }
-      case .daemons: try bench.run(clients.values, &report) { try DaemonCluster(in: $0) }
+        workspace: workspace, kind: kind, load: ClientLoad(bytes: bytes, pipeline: pipeline),
+        schedule: schedule, externalBenchmarks: externalBenchmarks)
+      try bench.measure(clients.values) { result in
+        for row in result.rows { try report.row(row) }
       }
-      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
     }
   }
+
+  private var schedule: Schedule { Schedule(seconds: seconds, rounds: rounds) }
 
   private static let legend = """
     device: synced 4 KiB writes from one thread, buffered or O_DIRECT, whichever is faster
     baseline: a minimal C program that replicates to three nodes with group commit
-    loaded baseline: the baseline with its CPU time per operation raised to raftlog's
     CPU: CPU time per operation, summed over all nodes
     ratio: raftlog's throughput divided by this row's, as the median of all rounds
     """

@@ -1,4 +1,3 @@
-import LogIO
 import RaftClusterTools
 import RaftLogToolSupport
 
@@ -6,25 +5,26 @@ import RaftLogToolSupport
 struct DaemonCluster: SystemUnderTest {
   let nodes: LocalCluster
 
-  /// Starts the nodes.
+  /// Runs `body` with a new cluster, then kills the nodes and deletes their data.
   ///
-  /// - Parameters:
-  ///   - path: The directory to create for the nodes' data.
-  ///   - count: The number of nodes.
-  ///   - options: Additional command-line arguments for every node.
-  init(in path: String, count: Int = 3, options: [String] = []) throws {
-    _ = try POSIXDirectory(path: path, create: true)
-    nodes = try LocalCluster(
-      count: count, in: path, executable: ChildProcess.sibling("raftlog"), options: options)
+  /// `options` are additional command-line arguments for every node.
+  static func run<Value>(
+    in workspace: Workspace, count: Int = 3, options: [String] = [],
+    _ body: (DaemonCluster) throws -> Value
+  ) throws -> Value {
+    let nodes = try LocalCluster(
+      count: count, in: workspace.makeDirectory("group"),
+      executable: ChildProcess.sibling("raftlog"), options: options)
+    defer {
+      nodes.killAll()
+      workspace.discard("group")
+    }
+    return try body(DaemonCluster(nodes: nodes))
   }
-
-  func shutdown() throws { nodes.killAll() }
 
   var processes: [Int32] { (1...nodes.count).compactMap(nodes.processID(of:)) }
 
-  func runClients(_ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64) throws
-    -> ClusterSample
-  {
+  func runClients(_ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64) throws -> Sample {
     try blocking {
       let port = nodes.port(of: try await nodes.leader())
       return try await LoadClient.runClients(clients, load, port: port, for: nanoseconds)
@@ -33,12 +33,10 @@ struct DaemonCluster: SystemUnderTest {
 
   /// Writes values totaling at least `bytes` from eight clients, and returns the actual total.
   @discardableResult
-  func write(
-    _ bytes: Int, inValuesOf valueBytes: Int, _ progress: (Int) -> Void = { _ in }
-  ) throws -> Int {
+  func write(_ bytes: Int, inValuesOf valueBytes: Int) throws -> Int {
     var (written, failures) = (0, 0)
     while written < bytes {
-      progress(written)
+      ProgressLine.show("writing", written, of: bytes)
       let sample = try runClients(8, ClientLoad(bytes: valueBytes), for: 200_000_000)
       written += sample.operations * valueBytes
       failures = sample.operations == 0 ? failures + 1 : 0
@@ -48,22 +46,5 @@ struct DaemonCluster: SystemUnderTest {
       }
     }
     return written
-  }
-
-  /// Kills a follower and returns its ID.
-  ///
-  /// The follower takes a snapshot first, so that it does not reapply old entries on restart.
-  func killFollower() throws -> Int {
-    try blocking {
-      let node = try await nodes.leader() % nodes.count + 1
-      try await nodes.takeSnapshot(on: node)
-      try nodes.kill(node)
-      return node
-    }
-  }
-
-  /// The highest peak RSS of any node, or `nil` if it is unavailable.
-  var peakBytes: UInt64? {
-    processes.compactMap { PeakMemory.bytes(of: $0) }.max()
   }
 }

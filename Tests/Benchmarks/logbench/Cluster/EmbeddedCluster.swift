@@ -14,8 +14,20 @@ struct EmbeddedCluster: SystemUnderTest {
   private let nodes: [Node]
   private let runTasks: [Task<Void, any Error>]
 
-  init(in path: String, members: Int = 3) throws {
-    let ports = try blocking { try await LocalCluster.reservePorts(members) }
+  /// Runs `body` with a new cluster of three nodes, then stops the nodes.
+  static func run(in workspace: Workspace, _ body: (EmbeddedCluster) throws -> Void) throws {
+    let cluster = try EmbeddedCluster(in: workspace.freshPath("group"))
+    do {
+      try body(cluster)
+    } catch {
+      try? cluster.shutdown()
+      throw error
+    }
+    try cluster.shutdown()
+  }
+
+  private init(in path: String) throws {
+    let ports = try blocking { try await LocalCluster.reservePorts(3) }
     let peers = ports.enumerated().map {
       PeerAddress(id: NodeID($0 + 1), host: "127.0.0.1", port: $1)
     }
@@ -28,28 +40,19 @@ struct EmbeddedCluster: SystemUnderTest {
     runTasks = nodes.map { node in Task { try await node.run() } }
   }
 
-  func shutdown() throws {
+  private func shutdown() throws {
     for node in nodes { node.stop() }
     try blocking { for task in runTasks { try await task.value } }
   }
 
   var processes: [Int32] { [] }
 
-  func runClients(_ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64) throws
-    -> ClusterSample
-  {
+  func runClients(_ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64) throws -> Sample {
     let payloads = Payloads.random(count: clients, bytes: load.bytes)
     return try blocking {
       let leader = try await leader()
-      return try await withThrowingTaskGroup(of: ClusterSample.self) { tasks in
-        let start = Clock.nanoseconds
-        for payload in payloads {
-          tasks.addTask { try await Self.append(payload, to: leader, until: start + nanoseconds) }
-        }
-        var total = ClusterSample()
-        for try await sample in tasks { total.merge(sample) }
-        total.nanoseconds = Clock.nanoseconds - start
-        return total
+      return try await Sample.ofTasks(payloads, for: nanoseconds) {
+        try await Self.append($0, to: leader)
       }
     }
   }
@@ -59,19 +62,6 @@ struct EmbeddedCluster: SystemUnderTest {
       for node in nodes where try await node.status()?.role == .leader { return node }
       try await Task.sleep(for: .milliseconds(10))
     }
-  }
-
-  @concurrent
-  private static func append(
-    _ payload: Bytes, to node: Node, until deadline: UInt64
-  ) async throws -> ClusterSample {
-    var sample = ClusterSample()
-    var now = Clock.nanoseconds
-    while now < deadline {
-      if try await append(payload, to: node) { sample.add(Clock.nanoseconds - now) }
-      now = Clock.nanoseconds
-    }
-    return sample
   }
 
   /// Appends one entry. Returns `false` if it was rejected or its outcome is unknown, which can

@@ -14,8 +14,8 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
   private let command: (@Sendable (inout SplitMix64) -> [[UInt8]])?
   private var random = SplitMix64(seed: .random(in: 0 ... .max))
   private var request: ByteBuffer
-  private let promise: EventLoopPromise<ClusterSample>
-  private var sample = ClusterSample()
+  private let promise: EventLoopPromise<Sample>
+  private var sample = Sample()
   private var deadline: UInt64 = 0
   private var sendTime: UInt64 = 0
   private var replies = ReplyCounter()
@@ -37,7 +37,7 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
   /// Runs clients against the local server on `port` for the given duration.
   static func runClients(
     _ clients: Int, _ load: ClientLoad, port: Int, for nanoseconds: UInt64
-  ) async throws -> ClusterSample {
+  ) async throws -> Sample {
     // All clients share one thread, which leaves the other CPU cores to the servers.
     let loop = MultiThreadedEventLoopGroup.singleton.next()
     var connections: [(channel: any Channel, client: LoadClient)] = []
@@ -54,7 +54,7 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
     }
     let start = Clock.nanoseconds
     for (channel, client) in connections { client.begin(on: channel, until: start + nanoseconds) }
-    var total = ClusterSample()
+    var total = Sample()
     for (_, client) in connections { total.merge(try await client.promise.futureResult.get()) }
     total.nanoseconds = Clock.nanoseconds - start
     for (channel, _) in connections { try await channel.close() }

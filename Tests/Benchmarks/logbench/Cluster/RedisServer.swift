@@ -11,7 +11,7 @@ import SystemPackage
 #endif
 
 /// A single Redis server, used as a reference for throughput.
-struct RedisServer: SystemUnderTest {
+struct RedisServer {
   private let process: ChildProcess
   let port: Int
 
@@ -35,7 +35,7 @@ struct RedisServer: SystemUnderTest {
   /// If no attempt succeeds, stops the server and throws the last error.
   func runClientsWhenReady(
     _ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64
-  ) throws -> ClusterSample {
+  ) throws -> Sample {
     let deadline = Clock.nanoseconds + 5_000_000_000
     while true {
       do {
@@ -50,16 +50,12 @@ struct RedisServer: SystemUnderTest {
     }
   }
 
-  var processes: [Int32] { [process.id] }
-
   func shutdown() throws {
     process.send(SIGKILL)
     _ = try process.wait()
   }
 
-  func runClients(_ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64) throws
-    -> ClusterSample
-  {
+  func runClients(_ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64) throws -> Sample {
     try blocking { try await LoadClient.runClients(clients, load, port: port, for: nanoseconds) }
   }
 }

@@ -10,28 +10,18 @@ struct ReplicationBaseline {
   private static let latenciesMax = 4 << 20
 
   /// Takes one sample. Returns `nil` on platforms without epoll(7).
-  ///
-  /// The nodes spin for a total of `extraCPUNanoseconds` per operation.
   func run(
-    _ clients: Int, _ load: ClientLoad, extraCPUNanoseconds: Double = 0, for nanoseconds: UInt64,
-    in directory: String
-  ) throws(ProbeError) -> ClusterSample? {
-    var result = cprobe_result()
-    var latencies = [UInt32](repeating: 0, count: Self.latenciesMax)
-    let status = unsafe latencies.withUnsafeMutableBufferPointer {
-      unsafe cprobe_replicate(
-        directory, overSockets ? 1 : 0, UInt32(clients), UInt32(load.pipeline), load.bytes,
-        UInt64(extraCPUNanoseconds), nanoseconds, $0.baseAddress, $0.count, &result)
-    }
+    _ clients: Int, _ load: ClientLoad, for nanoseconds: UInt64, in directory: String
+  ) throws(ProbeError) -> Sample? {
     do {
-      try ProbeError.check(directory, status)
+      return try unsafe Sample.ofProbe(directory, latenciesMax: Self.latenciesMax) {
+        latencies, result in
+        unsafe cprobe_replicate(
+          directory, overSockets ? 1 : 0, UInt32(clients), UInt32(load.pipeline), load.bytes,
+          nanoseconds, latencies, Self.latenciesMax, &result)
+      }
     } catch  where error.isUnsupported {
       return nil
     }
-    var sample = ClusterSample(
-      operations: Int(result.operations), nanoseconds: result.nanoseconds,
-      cpuNanoseconds: result.cpu_nanoseconds)
-    for latency in latencies.prefix(sample.operations) { sample.latencies.add(UInt64(latency)) }
-    return sample
   }
 }

@@ -29,20 +29,19 @@ struct Cost: ParsableCommand {
       _ = try ProcessRunner.output(
         of: ["strip", "--strip-debug", "-o", program, ChildProcess.sibling("logbench")],
         program: "/usr/bin/env")
-      var report = Report(json: common.json, format: "logbench.cost/1", legend: "")
-      if !asBudget { try report.beginTable(EntryCost.columns) }
+      let report = Report(json: common.json, format: "logbench.cost/1")
       var violations: [String] = []
       for workload in CostWorkload.allCases where only == nil || only == workload {
-        report.progress("counting: \(workload.name)")
+        StandardError.progress("counting: \(workload.name)")
         let cost = try EntryCost.measure(workload, program, in: workspace)
         if asBudget {
           try StandardOutput.line(String(CostBudget.lines(for: cost).dropLast()))
         } else {
-          try report.row(cost)
+          try report.row(cost.cells)
         }
         violations += budget?.violations(of: cost) ?? []
       }
-      report.progress("")
+      StandardError.progress("")
       guard violations.isEmpty else {
         throw BudgetError(description: "cost budget exceeded", violations: violations)
       }

@@ -1,5 +1,4 @@
 import RaftLogTesting
-import RaftLogToolSupport
 
 /// The average number of instructions, allocations and other events per entry in a workload.
 struct EntryCost {
@@ -49,22 +48,11 @@ struct EntryCost {
 
   /// The count per entry, or `nil` if the workload does not measure `metric`.
   subscript(metric: Metric) -> Double? { amounts[metric] }
-}
 
-extension EntryCost: Reportable {
-  static let columns =
-    [Column("cost per entry", 32, .left)]
-    + Metric.allCases.map { Column($0.rawValue, max(8, $0.rawValue.count + 2)) }
-
-  var cells: [String] {
-    [workload.name]
-      + Metric.allCases.map { metric in
-        self[metric].map { TextFormat.decimal($0, metric == .instructions ? 0 : 2) } ?? ""
+  var cells: [Cell] {
+    [.label("cost per entry", workload.name, width: 32, json: ["workload": workload.rawValue])]
+      + Metric.allCases.map {
+        .number($0.rawValue, self[$0], places: $0 == .instructions ? 0 : 2, key: $0.rawValue)
       }
-  }
-
-  func write(to line: inout JSONWriter) {
-    line.field("workload", workload.rawValue)
-    for metric in Metric.allCases { line.field(metric.rawValue, self[metric], places: 3) }
   }
 }

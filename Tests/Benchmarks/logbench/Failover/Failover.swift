@@ -1,5 +1,4 @@
 import ArgumentParser
-import RaftLogToolSupport
 
 struct Failover: ParsableCommand {
   static let configuration = CommandConfiguration(
@@ -22,40 +21,17 @@ struct Failover: ParsableCommand {
   }
 
   func run() throws {
-    try common.run { workspace in
-      var report = Report(json: common.json, format: "logbench.failover/1", legend: Self.legend)
-      let before = workspace.hostCounters
-      try report.beginTable(FailoverResult.columns)
-      let times = try FailoverBenchmark(workspace: workspace, rounds: rounds).measure(report)
-      try report.row(FailoverResult(milliseconds: times))
-      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
+    try common.report("logbench.failover/1", legend: Self.legend) { workspace, report in
+      let times = try FailoverBenchmark(workspace: workspace, rounds: rounds).measure()
+      try report.row([
+        .label("", "failover time", width: 16, json: [:]),
+        .number("median ms", times.median, key: "median_ms"), .range(times, key: "times_ms"),
+        .count("rounds", rounds),
+      ])
     }
   }
 
   private static let legend = """
     failover time: from just before the leader is killed until another node acknowledges a write
     """
-}
-
-struct FailoverResult {
-  /// The failover time of each round.
-  let milliseconds: [Double]
-}
-
-extension FailoverResult: Reportable {
-  static let columns = [
-    Column("", 16, .left), Column("median ms", 10), Column("min-max", 12), Column("rounds", 7),
-  ]
-
-  var cells: [String] {
-    [
-      "failover time", TextFormat.decimal(Statistics.median(milliseconds), 0),
-      ReportFormat.range(milliseconds, 0), "\(milliseconds.count)",
-    ]
-  }
-
-  func write(to line: inout JSONWriter) {
-    line.field("median_ms", Statistics.median(milliseconds), places: 1)
-    line.field("times_ms", milliseconds, places: 1)
-  }
 }

@@ -1,4 +1,3 @@
-import LogIO
 import RESPCodec
 import RaftClusterTools
 import RaftLogToolSupport
@@ -12,16 +11,13 @@ struct FailoverBenchmark {
   let rounds: Int
 
   /// Returns the failover time of each round, in milliseconds.
-  func measure(_ report: Report) throws -> [Double] {
-    let path = try workspace.makeDirectory("group")
-    let cluster = try LocalCluster(count: 3, in: path, executable: ChildProcess.sibling("raftlog"))
-    defer {
-      cluster.killAll()
-      workspace.discard("group")
-    }
-    return try (1...rounds).map { round in
-      report.progress("failover: round \(round) of \(rounds)")
-      return try blocking { try await Self.killLeader(of: cluster) }
+  func measure() throws -> [Double] {
+    try DaemonCluster.run(in: workspace) { cluster in
+      var times: [Double] = []
+      try ProgressLine.rounds(rounds, of: "failover") {
+        times.append(try blocking { try await Self.killLeader(of: cluster.nodes) })
+      }
+      return times
     }
   }
 

@@ -1,89 +1,50 @@
 import ArgumentParser
 import RaftLogToolSupport
 
-struct Column {
-  enum Alignment {
-    case left, right
-  }
-
-  let title: String
-  let width: Int
-  let alignment: Alignment
-
-  init(_ title: String, _ width: Int, _ alignment: Alignment = .right) {
-    self.title = title
-    self.width = width
-    self.alignment = alignment
-  }
-
-  func padded(_ text: String) -> String {
-    let space = String(repeating: " ", count: max(0, width - text.count))
-    return alignment == .left ? text + space : space + text
-  }
-}
-
-/// A result that can be printed as a table row or as a JSON object.
-protocol Reportable {
-  static var columns: [Column] { get }
-  var cells: [String] { get }
-  func write(to line: inout JSONWriter)
-}
-
-/// Prints results as a table or as JSON Lines, flushing each row immediately.
+/// Prints results as tables or as JSON Lines, flushing each row immediately.
 ///
-/// If standard error is a terminal, a progress line is shown there and erased before each row.
-struct Report {
+/// The progress line is erased before each row.
+final class Report {
   private let json: Bool
   /// The format name and version included in every JSON object.
   private let format: String
-  /// The explanation of the columns, printed after the last table.
-  private let legend: String
-  private var isFirst = true
+  /// The column titles of the current table.
+  private var titles: [String] = []
 
-  init(json: Bool, format: String, legend: String) {
-    (self.json, self.format, self.legend) = (json, format, legend)
-  }
+  init(json: Bool, format: String) { (self.json, self.format) = (json, format) }
 
-  /// Prints a table's heading row. Does nothing in JSON mode.
-  mutating func beginTable(_ columns: [Column]) throws {
-    guard !json else { return }
-    if !isFirst { try StandardOutput.line("") }
-    isFirst = false
-    try printRow(columns.map { $0.padded($0.title) })
-  }
-
-  func row<Row: Reportable>(_ row: Row) throws {
+  /// Prints a result. A row whose columns differ from those of the last row starts a new table.
+  func row(_ cells: [Cell]) throws {
     StandardError.progress("")
     if json {
       var line = JSONWriter(format: format)
-      row.write(to: &line)
-      try StandardOutput.line(line)
-    } else {
-      try printRow(zip(Row.columns, row.cells).map { $0.padded($1) })
+      for cell in cells { cell.write(&line) }
+      return try StandardOutput.line(line)
     }
+    if cells.map(\.title) != titles {
+      if !titles.isEmpty { try StandardOutput.line("") }
+      titles = cells.map(\.title)
+      try printLine(cells.map { $0.padded($0.title) })
+    }
+    try printLine(cells.map { $0.padded($0.text) })
   }
 
-  private func printRow(_ cells: [String]) throws {
-    var line = cells.joined()
-    while line.last == " " { line.removeLast() }
+  private func printLine(_ cells: [String]) throws {
+    try StandardOutput.line(cells.joined(separator: " ").withoutTrailingSpaces)
+  }
+
+  /// Prints an explanation of the columns and the background load during the run. JSON output omits
+  /// the explanation.
+  func finish(legend: String, _ load: BackgroundLoad) throws {
+    StandardError.progress("")
+    guard json else { return try StandardOutput.line("\n\(legend)\n\(Self.describe(load))") }
+    var line = JSONWriter(format: format)
+    line.field("part", "host")
+    line.field("background_cores", load.cpuCores, places: 3)
+    line.field("stolen_cores", load.stolenCores, places: 3)
+    line.field("background_written_bytes_per_second", load.writtenBytesPerSecond, places: 0)
     try StandardOutput.line(line)
   }
-
-  /// Prints the legend and the background load during the run. JSON output omits the legend.
-  func finish(_ load: BackgroundLoad) throws {
-    StandardError.progress("")
-    if json {
-      var line = JSONWriter(format: format)
-      line.field("part", "host")
-      line.field(load)
-      try StandardOutput.line(line)
-      return
-    }
-    try StandardOutput.line("\n" + legend)
-    try StandardOutput.line(Self.describe(load))
-  }
-
-  func progress(_ text: String) { StandardError.progress(text) }
 
   private static func describe(_ load: BackgroundLoad) -> String {
     guard let cores = load.cpuCores, let stolen = load.stolenCores else {
@@ -109,15 +70,6 @@ enum StandardOutput {
     var output = Output.standard
     try output.line(json)
     try output.flush()
-  }
-}
-
-extension JSONWriter {
-  /// Writes the fields that describe the background load.
-  mutating func field(_ load: BackgroundLoad) {
-    field("background_cores", load.cpuCores, places: 3)
-    field("stolen_cores", load.stolenCores, places: 3)
-    field("background_written_bytes_per_second", load.writtenBytesPerSecond, places: 0)
   }
 }
 

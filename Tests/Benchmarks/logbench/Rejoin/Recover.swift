@@ -1,5 +1,4 @@
 import ArgumentParser
-import RaftLogToolSupport
 
 struct Recover: ParsableCommand {
   static let configuration = CommandConfiguration(
@@ -45,15 +44,10 @@ struct RejoinOptions: ParsableArguments {
   }
 
   func run(_ kind: RejoinBenchmark.Kind) throws {
-    try common.run { workspace in
-      var report = Report(
-        json: common.json, format: "logbench.rejoin/1",
-        legend: "ratio: raw I/O time divided by the follower's time; higher is better")
-      let before = workspace.hostCounters
-      try report.beginTable(RejoinResult.columns)
+    let legend = "ratio: raw I/O time divided by the follower's time; higher is better"
+    try common.report("logbench.rejoin/2", legend: legend) { workspace, report in
       let bench = RejoinBenchmark(workspace: workspace, kind: kind, rounds: rounds, bytes: bytes)
-      try report.row(bench.measure(report))
-      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
+      try report.row(bench.measure().cells)
     }
   }
 }

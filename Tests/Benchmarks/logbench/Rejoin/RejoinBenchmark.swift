@@ -21,119 +21,81 @@ struct RejoinBenchmark {
 
   private static let valueBytes = 64 << 10
 
-  func measure(_ report: Report) throws -> RejoinResult {
-    report.progress("starting three nodes")
+  func measure() throws -> RejoinResult {
+    StandardError.progress("starting three nodes")
     // Disable automatic snapshots, which would shrink the data to read or transfer by an
     // unpredictable amount.
-    let cluster = try DaemonCluster(
-      in: workspace.freshPath("group"), options: ["--snapshot-every", "off"])
-    defer {
-      try? cluster.shutdown()
-      workspace.discard("group")
+    return try DaemonCluster.run(in: workspace, options: ["--snapshot-every", "off"]) { cluster in
+      var result = RejoinResult(kind: kind)
+      if kind == .recovery { try cluster.write(bytes, inValuesOf: Self.valueBytes) }
+      try ProgressLine.rounds(rounds, of: "restarting a follower") {
+        let node = try blocking { try await cluster.nodes.leader() } % cluster.nodes.count + 1
+        let (bytes, runProbe) = try kill(node, in: cluster)
+        Quiescence.waitForWrites(of: cluster.processes)
+        result.milliseconds.append(try measureRejoin(of: node, in: cluster.nodes))
+        Quiescence.waitForWrites(of: cluster.processes)
+        result.probeMilliseconds.append(Double(try runProbe()) / 1e6)
+        result.megabytes.append(Double(bytes) / 1e6)
+      }
+      return result
     }
-    var result = RejoinResult(kind: kind)
-    if kind == .recovery { _ = try write(to: cluster, report) }
-    for round in 1...rounds {
-      let (node, runProbe) = try killFollower(in: cluster, report)
-      Quiescence.waitForWrites(of: cluster.processes)
-      report.progress("round \(round) of \(rounds): restarting the follower")
-      result.seconds.append(try measureRejoin(of: node, in: cluster.nodes))
-      Quiescence.waitForWrites(of: cluster.processes)
-      try result.add(runProbe())
-    }
-    return result
   }
 
   /// Kills a follower and, for `catchUp`, writes the entries that it will have to fetch.
   ///
-  /// - Returns: The follower's ID, and a closure that times the equivalent raw reads or writes.
-  private func killFollower(
-    in cluster: DaemonCluster, _ report: Report
-  ) throws -> (node: Int, probe: () throws -> (bytes: Int, nanoseconds: UInt64)) {
+  /// - Returns: The number of bytes that the follower must read or fetch, and a closure that
+  ///   returns the nanoseconds that the equivalent raw reads or writes take.
+  private func kill(
+    _ node: Int, in cluster: DaemonCluster
+  ) throws -> (bytes: Int, probe: () throws -> UInt64) {
     switch kind {
     case .recovery:
-      let node = try blocking { try await cluster.nodes.leader() } % cluster.nodes.count + 1
       try cluster.nodes.kill(node)
       let probe = try ReadProbe(log: cluster.nodes.directory(of: node))
       try probe.readWarm()
-      return (node, { (probe.bytes, try probe.readWarm()) })
+      return (probe.bytes, probe.readWarm)
     case .catchUp:
-      let node = try cluster.killFollower()
-      let bytes = try write(to: cluster, report)
-      let copy = workspace.freshPath("copy")
-      return (
-        node,
-        {
-          defer { workspace.discard("copy") }
-          return (bytes, try AppendProbe.measureSequentialWrite(copy, bytes: bytes))
-        }
-      )
+      // The snapshot keeps the follower from reapplying old entries on restart.
+      try blocking { try await cluster.nodes.takeSnapshot(on: node) }
+      try cluster.nodes.kill(node)
+      let bytes = try cluster.write(bytes, inValuesOf: Self.valueBytes)
+      func probe() throws -> UInt64 {
+        defer { workspace.discard("copy") }
+        return try AppendProbe.measureSequentialWrite(workspace.freshPath("copy"), bytes: bytes)
+      }
+      return (bytes, probe)
     }
   }
 
-  private func write(to cluster: DaemonCluster, _ report: Report) throws -> Int {
-    try cluster.write(bytes, inValuesOf: Self.valueBytes) {
-      report.progress("writing, \(ReportFormat.percentage($0, of: bytes))")
-    }
-  }
-
-  /// Restarts a node and returns the time it takes to reach the leader's last index, in seconds.
+  /// Restarts a node and returns the milliseconds that it takes to reach the leader's last index.
   private func measureRejoin(of node: Int, in cluster: LocalCluster) throws -> Double {
     try blocking {
       let lastIndex = try await cluster.logIndex(.last, of: cluster.leader())
       let start = Clock.nanoseconds
       try cluster.start(node)
       try await cluster.wait(for: node, toReach: lastIndex, kind == .recovery ? .applied : .durable)
-      return Double(Clock.nanoseconds - start) / 1e9
+      return Double(Clock.nanoseconds - start) / 1e6
     }
   }
 }
 
+/// The measurements of each round.
 struct RejoinResult {
   let kind: RejoinBenchmark.Kind
-  var seconds: [Double] = []
-  private var probeSeconds: [Double] = []
-  private var bytes: [Double] = []
+  var megabytes: [Double] = []
+  var milliseconds: [Double] = []
+  var probeMilliseconds: [Double] = []
 
-  init(kind: RejoinBenchmark.Kind) { self.kind = kind }
-
-  mutating func add(_ probe: (bytes: Int, nanoseconds: UInt64)) {
-    bytes.append(Double(probe.bytes))
-    probeSeconds.append(Double(probe.nanoseconds) / 1e9)
-  }
-
-  /// The probe's time divided by the node's time, for each round.
-  var ratios: [Double] { zip(probeSeconds, seconds).map { $0 / max($1, 1e-9) } }
-  private var megabytesPerSecond: Double {
-    Statistics.median(zip(bytes, seconds).map { $0 / $1 / 1e6 })
-  }
-}
-
-extension RejoinResult: Reportable {
-  static let columns = [
-    Column("scenario", 34, .left), Column("MB", 8), Column("ms", 8), Column("MB/s", 8),
-    Column("ratio", 8), Column("min-max", 14),
-  ]
-
-  private var name: String {
-    kind == .recovery ? "recovery of a killed follower" : "catch-up of a lagging follower"
-  }
-
-  var cells: [String] {
-    [
-      name, TextFormat.decimal(Statistics.median(bytes) / 1e6, 0),
-      TextFormat.decimal(Statistics.median(seconds) * 1e3, 0),
-      TextFormat.decimal(megabytesPerSecond, 0),
-      TextFormat.decimal(Statistics.median(ratios), 2), ReportFormat.range(ratios, 2),
-    ]
-  }
-
-  func write(to line: inout JSONWriter) {
-    line.field("part", kind == .recovery ? "recover" : "catchup")
-    line.field("bytes", Statistics.median(bytes), places: 0)
-    line.field("seconds", seconds, places: 4)
-    line.field("megabytes_per_second", megabytesPerSecond, places: 1)
-    line.field("ratio", Statistics.median(ratios), places: 4)
-    line.field("ratios", ratios, places: 4)
+  var cells: [Cell] {
+    let name =
+      kind == .recovery ? "recovery of a killed follower" : "catch-up of a lagging follower"
+    let speeds = megabytes.ratios(to: milliseconds).map { $0 * 1e3 }
+    return [
+      .label(
+        "scenario", name, width: 32, json: ["part": kind == .recovery ? "recover" : "catchup"]),
+      .number("MB", megabytes.median, key: "megabytes"),
+      .number("ms", milliseconds.median, key: "median_ms"), .range(milliseconds, key: "times_ms"),
+      .number("MB/s", speeds.median, key: "megabytes_per_second"),
+    ] + Cell.ratio(probeMilliseconds.ratios(to: milliseconds))
   }
 }

@@ -37,16 +37,14 @@ struct GeneratedStream {
   /// Appends `count` records over one pipelined connection.
   ///
   /// - Returns: About `samples` evenly spaced records, followed by the last record of the stream.
-  func append(
-    _ count: Int, port: Int, samples: Int = 1000, progress: @escaping @Sendable (String) -> Void
-  ) throws -> [Record] {
+  func append(_ count: Int, port: Int, samples: Int = 1000) throws -> [Record] {
     let spacing = max(1, count / samples)
     return try Self.withClient(port) { client in
       try await withThrowingTaskGroup(of: [Record].self) { group in
         var records: [Record] = []
         for (batch, first) in stride(from: 1, to: count, by: Self.batchRecords).enumerated() {
           if batch >= Self.batchesInFlight { records += try await group.next() ?? [] }
-          if batch % 16 == 0 { progress("appending, \(ReportFormat.percentage(first, of: count))") }
+          if batch % 16 == 0 { ProgressLine.show("appending to '\(key)'", first, of: count) }
           let numbers = Array(first..<min(first + Self.batchRecords, count))
           group.addTask { try await append(numbers, client, spacing: spacing) }
         }

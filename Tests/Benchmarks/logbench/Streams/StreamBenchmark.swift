@@ -2,44 +2,48 @@ import LogFormat
 import RaftClusterTools
 import RaftLogToolSupport
 
-/// Runs the parts of `logbench streams`. `Docs/Performance.md` describes the method.
+/// Runs the parts of `logbench streams`.
+///
+/// Each part starts new nodes with the default settings. A record has one field with an
+/// incompressible value, and sizes count only the values.
 struct StreamBenchmark {
+  /// The row of a measurement that has no target.
+  typealias Figure = [Cell]
+
   let options: Streams
   let workspace: Workspace
   let report: Report
 
   /// Runs a part on new nodes, prints its targets and returns its other measurements.
-  func measure(_ part: Streams.Part) throws -> [StreamFigure] {
+  func measure(_ part: Streams.Part) throws -> [Figure] {
     if part == .throughput {
       Quiescence.waitForIdleHost(workspace, atMost: options.common.idleWait)
     }
-    report.progress("\(part): starting")
-    let cluster = try DaemonCluster(
-      in: workspace.freshPath("group"), count: part == .large || part == .cleaning ? 3 : 1)
-    defer {
-      try? cluster.shutdown()
-      workspace.discard("group")
+    StandardError.progress("\(part): starting")
+    let count = part == .large || part == .cleaning ? 3 : 1
+    return try DaemonCluster.run(in: workspace, count: count) { cluster in
+      // A linearizable read succeeds only when the leader is ready for commands.
+      _ = try GeneratedStream(key: "none", valueBytes: 0).length(on: 1, of: cluster.nodes)
+      let port = cluster.nodes.port(of: try blocking { try await cluster.nodes.leader() })
+      switch part {
+      case .throughput: return try measureThroughput(port)
+      case .large: return try measureLarge(cluster, port)
+      case .small: return try measureSmall(cluster, port)
+      case .cleaning: return try measureCleaning(cluster, port)
+      }
     }
-    // A linearizable read succeeds only when the leader is ready for commands.
-    _ = try GeneratedStream(key: "none", valueBytes: 0).length(on: 1, of: cluster.nodes)
-    let port = cluster.nodes.port(of: try blocking { try await cluster.nodes.leader() })
-    switch part {
-    case .throughput: return try measureThroughput(port)
-    case .large: return try measureLarge(cluster, port)
-    case .small: return try measureSmall(cluster, port)
-    case .cleaning: return try measureCleaning(cluster, port)
-    }
-  }
-
-  private func add(_ name: String, _ bound: Target.Bound, unit: String = "", _ values: [Double])
-    throws
-  {
-    try report.row(
-      TargetResult(target: Target(name: name, bound: bound, unit: unit), values: values))
   }
 
   private func add(_ name: String, bytes: Int, atMost limit: Int) throws {
-    try add(name, .atMost(Double(limit) / 1e6), unit: " MB", [Double(bytes) / 1e6])
+    try report.target(name, .atMost(Double(limit) / 1e6, " MB"), [Double(bytes) / 1e6])
+  }
+
+  private func figure(_ name: String, _ values: [Double], places: Int = 0) -> Figure {
+    [
+      .label("figure", name, width: 58, json: ["figure": name]),
+      .number("measured", values.median, places: places, key: "median"),
+      .range(values, places: places, width: 17, key: "values"),
+    ]
   }
 
   // MARK: Memory and disk use
@@ -47,18 +51,15 @@ struct StreamBenchmark {
   /// Appends records and waits until every node has applied them and stopped writing.
   private func fill(
     _ stream: GeneratedStream, count: Int, _ cluster: DaemonCluster, _ port: Int
-  ) throws -> (samples: [GeneratedStream.Record], length: Int, rate: StreamFigure) {
+  ) throws -> (samples: [GeneratedStream.Record], length: Int, rate: Figure) {
     let start = Clock.nanoseconds
-    let samples = try stream.append(count, port: port) { [report] in
-      report.progress("\(stream.key): \($0)")
-    }
+    let samples = try stream.append(count, port: port)
     let rate = Double(count) * 1e9 / Double(Clock.nanoseconds - start)
-    report.progress("\(stream.key): waiting for the nodes")
+    StandardError.progress("\(stream.key): waiting for the nodes")
     let lengths = try (1...cluster.nodes.count).map { try stream.length(on: $0, of: cluster.nodes) }
     Quiescence.waitForWrites(of: cluster.processes)
     return (
-      samples, lengths.min() ?? 0,
-      StreamFigure("\(stream.key): records appended per second", [rate])
+      samples, lengths.min() ?? 0, figure("\(stream.key): records appended per second", [rate])
     )
   }
 
@@ -68,7 +69,11 @@ struct StreamBenchmark {
     }
   }
 
-  private func measureLarge(_ cluster: DaemonCluster, _ port: Int) throws -> [StreamFigure] {
+  /// Fills a stream, then kills and restarts each node in turn.
+  ///
+  /// A restart ends when the node has served a linearizable `XLEN` and the last record. The bytes
+  /// that it reads include those from the page cache.
+  private func measureLarge(_ cluster: DaemonCluster, _ port: Int) throws -> [Figure] {
     let nodes = cluster.nodes
     let stream = GeneratedStream(key: "large", valueBytes: 1 << 10)
     let count = options.largeBytes / stream.valueBytes
@@ -76,7 +81,7 @@ struct StreamBenchmark {
     let (samples, _, rate) = try fill(stream, count: count, cluster, port)
     var seconds: [Double] = []
     for node in 1...nodes.count {
-      report.progress("large: restarting node \(node)")
+      StandardError.progress("large: restarting node \(node)")
       let killed = try ProcessCounters(of: nodes.processID(of: node))
       try nodes.kill(node)
       let start = Clock.nanoseconds
@@ -85,21 +90,22 @@ struct StreamBenchmark {
       try stream.verify(samples.suffix(1), port: nodes.port(of: node))
       seconds.append(Double(Clock.nanoseconds - start) / 1e9)
       let read = try ProcessCounters(of: nodes.processID(of: node)).readBytes
-      report.progress("large: verifying node \(node)")
+      StandardError.progress("large: verifying node \(node)")
       try stream.verify(samples, port: nodes.port(of: node))
       let restarted = try ProcessCounters(of: nodes.processID(of: node))
       let peak = max(killed.peakResidentBytes, restarted.peakResidentBytes)
       let name = "large, node \(node)"
       try add("\(name): peak memory", bytes: peak, atMost: 200_000_000)
-      try add(
+      try report.target(
         "\(name): bytes written per byte appended", .atMost(1.3),
         [Double(killed.writtenBytes) / bytes])
-      try add("\(name): share of the data read by a restart", .atMost(0.2), [Double(read) / bytes])
+      try report.target(
+        "\(name): share of the data read by a restart", .atMost(0.2), [Double(read) / bytes])
     }
-    return [rate, StreamFigure("large: seconds per restart", seconds, places: 2)]
+    return [rate, figure("large: seconds per restart", seconds, places: 2)]
   }
 
-  private func measureSmall(_ cluster: DaemonCluster, _ port: Int) throws -> [StreamFigure] {
+  private func measureSmall(_ cluster: DaemonCluster, _ port: Int) throws -> [Figure] {
     let stream = GeneratedStream(key: "small", valueBytes: 16)
     let (samples, length, rate) = try fill(stream, count: options.smallRecords, cluster, port)
     try require(length, atLeast: options.smallRecords)
@@ -111,10 +117,10 @@ struct StreamBenchmark {
     return [rate]
   }
 
-  private func measureCleaning(_ cluster: DaemonCluster, _ port: Int) throws -> [StreamFigure] {
+  private func measureCleaning(_ cluster: DaemonCluster, _ port: Int) throws -> [Figure] {
     let nodes = cluster.nodes
     let old = GeneratedStream(key: "old", valueBytes: 1 << 10)
-    let oldRecords = try old.append(1, port: port) { _ in }
+    let oldRecords = try old.append(1, port: port)
     let stream = GeneratedStream(key: "cleaning", valueBytes: 1 << 10)
     try stream.limit(toBytes: options.retainedBytes, port: port)
     let monitor = Task.detached {
@@ -136,12 +142,13 @@ struct StreamBenchmark {
       try stream.verify(samples.suffix(1), port: nodes.port(of: node))
       try add("cleaning, node \(node): peak directory size", bytes: peak, atMost: 1_000_000_000)
     }
-    return [rate, StreamFigure("cleaning: records retained", [Double(length)])]
+    return [rate, figure("cleaning: records retained", [Double(length)])]
   }
 
   // MARK: Throughput
 
-  private func measureThroughput(_ port: Int) throws -> [StreamFigure] {
+  /// Compares one node with Redis. Reads start at random positions, and hit the page cache.
+  private func measureThroughput(_ port: Int) throws -> [Figure] {
     defer { workspace.discard("redis") }
     let redis = try startRedis()
     defer { try? redis.shutdown() }
@@ -149,10 +156,8 @@ struct StreamBenchmark {
     let new = GeneratedStream(key: "new", valueBytes: 256)
     let write = ClientLoad(bytes: 0) { new.addCommand($0.next()) }
     // Each server assigns its own IDs, so each has its own starting positions.
-    let positions = try [("raftlog", port), ("Redis", redis.port)].map { name, port in
-      let records = try old.append(options.oldRecords, port: port, samples: 100_000) { [report] in
-        report.progress("throughput: \(name): \($0)")
-      }
+    let positions = try [port, redis.port].map { port in
+      let records = try old.append(options.oldRecords, port: port, samples: 100_000)
       try old.verify(records.suffix(100), port: port)
       return records
     }
@@ -161,25 +166,34 @@ struct StreamBenchmark {
         old.rangeCommand(from: records.randomElement(using: &$0)!, count: count)
       }
     }
-    var (adds, redisAdds, ranges, redisRanges) = (Series(), Series(), Series(), Series())
-    var sharedAdds = Series()
-    for round in 1...options.rounds {
-      report.progress("throughput: round \(round) of \(options.rounds)")
-      try sample(&redisAdds, write, port: redis.port)
-      try sample(&adds, write, port: port)
-      try sample(&sharedAdds, write, port: port, reader: read(positions[0], count: 1000))
-      try sample(&redisRanges, read(positions[1], count: 100), port: redis.port)
-      try sample(&ranges, read(positions[0], count: 100), port: port)
+    var (adds, redisAdds) = (Series("XADD, raftlog"), Series("XADD, Redis"))
+    var (ranges, redisRanges) = (Series("XRANGE, raftlog"), Series("XRANGE, Redis"))
+    var (sharedAdds, oldReads) = (
+      Series("XADD with a reader, raftlog"), Series("reader of old records")
+    )
+    try ProgressLine.rounds(options.rounds, of: "throughput") {
+      redisAdds.add(try sample(write, port: redis.port).main)
+      adds.add(try sample(write, port: port).main)
+      let shared = try sample(write, port: port, reader: read(positions[0], count: 1000))
+      sharedAdds.add(shared.main)
+      if let reader = shared.reader { oldReads.add(reader) }
+      redisRanges.add(try sample(read(positions[1], count: 100), port: redis.port).main)
+      ranges.add(try sample(read(positions[0], count: 100), port: port).main)
     }
-    try add("XADD, 64 clients: throughput vs. Redis", .atLeast(0.7), adds.ratios(to: redisAdds))
-    try add(
-      "XRANGE, 64 clients: throughput vs. Redis", .atLeast(0.5), ranges.ratios(to: redisRanges))
-    try add(
-      "XADD with a reader of old records, vs. without", .atLeast(0.7), sharedAdds.ratios(to: adds))
-    return adds.figures("XADD, raftlog") + redisAdds.figures("XADD, Redis")
-      + ranges.figures("XRANGE, raftlog") + redisRanges.figures("XRANGE, Redis")
-      + sharedAdds.figures("XADD with a reader, raftlog")
-      + [StreamFigure("reader of old records: commands per second", sharedAdds.readerRates)]
+    for (name, goal, series, reference) in [
+      ("XADD, 64 clients: throughput vs. Redis", 0.7, adds, redisAdds),
+      ("XRANGE, 64 clients: throughput vs. Redis", 0.5, ranges, redisRanges),
+      ("XADD with a reader of old records, vs. without", 0.7, sharedAdds, adds),
+    ] {
+      try report.target(name, .atLeast(goal), series.rates.ratios(to: reference.rates))
+    }
+    return [adds, redisAdds, ranges, redisRanges, sharedAdds].flatMap { series in
+      let cores = zip(series.rates, series.cpuCosts).map { $0 * $1 / 1e6 }
+      return [
+        figure("\(series.name): commands per second", series.rates),
+        figure("\(series.name): CPU cores used by the clients", cores, places: 2),
+      ]
+    } + [figure("\(oldReads.name): commands per second", oldReads.rates)]
   }
 
   private func startRedis() throws -> RedisServer {
@@ -196,41 +210,23 @@ struct StreamBenchmark {
     return redis
   }
 
-  /// The samples of one load on one server, in the order of the rounds.
-  private struct Series {
-    var rates: [Double] = []
-    var readerRates: [Double] = []
-    var clientCores: [Double] = []
-
-    func ratios(to reference: Series) -> [Double] { zip(rates, reference.rates).map { $0 / $1 } }
-
-    func figures(_ name: String) -> [StreamFigure] {
-      [
-        StreamFigure("\(name): commands per second", rates),
-        StreamFigure("\(name): CPU cores used by the clients", clientCores, places: 2),
-      ]
-    }
-  }
-
-  /// Runs 64 clients with `load`, and one more with `reader` if it is given.
+  /// Runs 64 clients with `load`, and one more with `reader` if it is given. The main sample has
+  /// the CPU time of all clients.
   private func sample(
-    _ series: inout Series, _ load: ClientLoad, port: Int, reader: ClientLoad? = nil
-  ) throws {
-    let nanoseconds = UInt64(options.seconds * 1e9)
+    _ load: ClientLoad, port: Int, reader: ClientLoad? = nil
+  ) throws -> (main: Sample, reader: Sample?) {
+    let nanoseconds = options.schedule.nanoseconds
     let before = CPUTime.nanoseconds
-    let (main, other) = try blocking {
+    var samples: (main: Sample, reader: Sample?) = try blocking {
       async let main = LoadClient.runClients(64, load, port: port, for: nanoseconds)
-      var other: ClusterSample?
-      if let reader {
-        other = try await LoadClient.runClients(1, reader, port: port, for: nanoseconds)
-      }
+      guard let reader else { return (try await main, nil) }
+      let other = try await LoadClient.runClients(1, reader, port: port, for: nanoseconds)
       return (try await main, other)
     }
-    guard main.operations > 0, other?.operations != 0 else {
+    guard samples.main.operations > 0, samples.reader?.operations != 0 else {
       throw BenchmarkError(reason: "the server on port \(port) replied only with errors")
     }
-    series.rates.append(main.opsPerSecond)
-    series.clientCores.append(Double(CPUTime.nanoseconds - before) / Double(main.nanoseconds))
-    if let other { series.readerRates.append(other.opsPerSecond) }
+    samples.main.cpuNanoseconds = CPUTime.nanoseconds - before
+    return samples
   }
 }

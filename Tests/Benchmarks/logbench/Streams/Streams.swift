@@ -50,28 +50,22 @@ struct Streams: ParsableCommand {
     guard sizes.allSatisfy((2000...1 << 50).contains) else {
       throw ValidationError("Sizes and record counts must be between 2000 and \(1 << 50).")
     }
-    guard seconds > 0, seconds <= 600, (1...1000).contains(rounds) else {
-      throw ValidationError(
-        "--seconds must be greater than 0 and at most 600, and --rounds between 1 and 1000.")
-    }
+    try schedule.validate()
   }
+
+  var schedule: Schedule { Schedule(seconds: seconds, rounds: rounds) }
 
   func run() throws {
     let parts = only.map { [$0] } ?? Part.allCases
-    try common.run(waitsForIdle: false) { workspace in
+    try common.report("logbench.streams/1", legend: Self.legend, waitsForIdle: false) {
+      workspace, report in
       for part in parts where diskBytes(part) > workspace.freeBytes {
         throw BenchmarkError(
           reason: "'\(part)' needs \(TextFormat.bytes(diskBytes(part))) of disk space, but only "
             + "\(TextFormat.bytes(workspace.freeBytes)) is free; reduce its size or set --data")
       }
-      var report = Report(json: common.json, format: "logbench.streams/1", legend: Self.legend)
-      let before = workspace.hostCounters
-      try report.beginTable(TargetResult.columns)
       let bench = StreamBenchmark(options: self, workspace: workspace, report: report)
-      let figures = try parts.flatMap(bench.measure)
-      try report.beginTable(StreamFigure.columns)
-      for figure in figures { try report.row(figure) }
-      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
+      for figure in try parts.flatMap(bench.measure) { try report.row(figure) }
     }
   }
 
@@ -89,30 +83,4 @@ struct Streams: ParsableCommand {
     measured: the median of all rounds; values without a unit are ratios
     Redis: one server with appendfsync always
     """
-}
-
-/// A measurement that has no target.
-struct StreamFigure: Reportable {
-  static let columns = [Column("figure", 58, .left), Column("measured", 10), Column("min-max", 18)]
-
-  private let name: String
-  private let values: [Double]
-  private let places: Int
-
-  init(_ name: String, _ values: [Double], places: Int = 0) {
-    (self.name, self.values, self.places) = (name, values, places)
-  }
-
-  var cells: [String] {
-    [
-      name, TextFormat.decimal(Statistics.median(values), places),
-      ReportFormat.range(values, places),
-    ]
-  }
-
-  func write(to line: inout JSONWriter) {
-    line.field("figure", name)
-    line.field("median", Statistics.median(values), places: 4)
-    line.field("values", values, places: 4)
-  }
 }

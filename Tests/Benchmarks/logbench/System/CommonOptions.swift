@@ -29,4 +29,16 @@ struct CommonOptions: ParsableArguments {
       try body(workspace)
     }
   }
+
+  /// Like `run`, but ends the output with `legend` and the background load during the run.
+  func report(
+    _ format: String, legend: String, waitsForIdle: Bool = true,
+    _ body: (Workspace, Report) throws -> Void
+  ) throws {
+    try run(waitsForIdle: waitsForIdle) { workspace in
+      let (report, before) = (Report(json: json, format: format), workspace.hostCounters)
+      try body(workspace, report)
+      try report.finish(legend: legend, workspace.hostCounters.backgroundLoad(since: before))
+    }
+  }
 }

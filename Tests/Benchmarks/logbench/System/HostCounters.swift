@@ -26,8 +26,15 @@ enum CPUTime {
   /// The CPU time of this process.
   static var nanoseconds: UInt64 { Clock.read(CLOCK_PROCESS_CPUTIME_ID) }
 
-  /// Returns the CPU time of another process, or `nil` if it is unavailable.
-  static func nanoseconds(of process: Int32) -> UInt64? {
+  /// Returns the total CPU time of `processes`, or that of this process if there are none. Returns
+  /// `nil` if it is unavailable for any of them.
+  static func nanoseconds(of processes: [Int32]) -> UInt64? {
+    guard !processes.isEmpty else { return nanoseconds }
+    let times = processes.compactMap { nanoseconds(of: $0) }
+    return times.count == processes.count ? times.reduce(0, +) : nil
+  }
+
+  private static func nanoseconds(of process: Int32) -> UInt64? {
     #if os(Linux)
       var clock = clockid_t()
       return unsafe clock_getcpuclockid(process, &clock) == 0 ? Clock.read(clock) : nil
@@ -72,10 +79,7 @@ enum PeakMemory {
   static func bytes(of process: Int32) -> UInt64? { highWaterMark(of: "\(process)") }
 
   private static func highWaterMark(of process: String) -> UInt64? {
-    for line in ProcFile.lines("/proc/\(process)/status") where line.hasPrefix("VmHWM:") {
-      return line.split(separator: " ").compactMap { UInt64($0) }.first.map { $0 << 10 }
-    }
-    return nil
+    ProcFile.value("VmHWM", in: "/proc/\(process)/status").map { UInt64($0) << 10 }
   }
 }
 
@@ -90,19 +94,17 @@ struct ProcessCounters {
   let readBytes: Int
 
   init(of process: Int32?) throws {
-    let lines = ["status", "io"].flatMap { ProcFile.lines("/proc/\(process ?? 0)/\($0)") }
-    func value(_ name: String) throws -> Int {
-      let fields = lines.first { $0.hasPrefix("\(name):") }?.split(whereSeparator: \.isWhitespace)
-      guard let value = fields?.compactMap({ Int($0) }).first else {
+    func value(_ name: String, in file: String) throws -> Int {
+      guard let value = ProcFile.value(name, in: "/proc/\(process ?? 0)/\(file)") else {
         throw BenchmarkError(
           reason: "/proc has no \(name) for a node; the node has exited or this is not Linux")
       }
       return value
     }
-    residentBytes = try value("VmRSS") << 10
-    peakResidentBytes = try value("VmHWM") << 10
-    writtenBytes = try value("write_bytes")
-    readBytes = try max(value("rchar"), value("read_bytes"))
+    residentBytes = try value("VmRSS", in: "status") << 10
+    peakResidentBytes = try value("VmHWM", in: "status") << 10
+    writtenBytes = try value("write_bytes", in: "io")
+    readBytes = try max(value("rchar", in: "io"), value("read_bytes", in: "io"))
   }
 }
 
@@ -137,16 +139,10 @@ struct Disk {
       // The tenth field is the number of 512-byte sectors written.
       let fields = line.split(separator: " ")
       guard fields.count > 9, UInt64(fields[0]) == number.major, UInt64(fields[1]) == number.minor,
-        let sectors = Int64(fields[9]), let ownBytes = Self.ownBytes
+        let sectors = Int64(fields[9]),
+        let ownBytes = ProcFile.value("write_bytes", in: "/proc/self/io")
       else { continue }
-      return sectors * 512 - ownBytes
-    }
-    return nil
-  }
-
-  private static var ownBytes: Int64? {
-    for line in ProcFile.lines("/proc/self/io") where line.hasPrefix("write_bytes:") {
-      return line.split(separator: " ").last.flatMap { Int64($0) }
+      return sectors * 512 - Int64(ownBytes)
     }
     return nil
   }
@@ -258,18 +254,12 @@ enum Quiescence {
 private enum ProcFile {
   /// Returns the lines of a file, or an empty array if it cannot be read.
   static func lines(_ path: String) -> [Substring] {
-    guard let file = try? FileDescriptor.open(FilePath(path), .readOnly) else { return [] }
-    let bytes = try? file.closeAfter { try read(file) }
-    return String(decoding: bytes ?? [], as: UTF8.self).split(separator: "\n")
+    ((try? TextFile.read(path)) ?? "").split(separator: "\n")
   }
 
-  private static func read(_ file: FileDescriptor) throws -> [UInt8] {
-    var bytes: [UInt8] = []
-    var buffer = [UInt8](repeating: 0, count: 4096)
-    while true {
-      let count = try unsafe buffer.withUnsafeMutableBytes { try unsafe file.read(into: $0) }
-      if count == 0 { return bytes }
-      bytes += buffer.prefix(count)
-    }
+  /// Returns the number on the line `NAME: NUMBER` of a file, or `nil` if there is no such line.
+  static func value(_ name: String, in path: String) -> Int? {
+    let line = lines(path).first { $0.hasPrefix("\(name):") }
+    return line?.split(whereSeparator: \.isWhitespace).compactMap { Int($0) }.first
   }
 }

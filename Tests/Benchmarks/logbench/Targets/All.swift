@@ -1,5 +1,4 @@
 import ArgumentParser
-import RaftLogToolSupport
 
 struct All: ParsableCommand {
   static let configuration = CommandConfiguration(
@@ -24,15 +23,12 @@ struct All: ParsableCommand {
 
   func run() throws {
     // `TargetRun` waits for an idle host before each part.
-    try common.run(waitsForIdle: false) { workspace in
-      var report = Report(json: common.json, format: "logbench.all/1", legend: Self.legend)
-      let before = workspace.hostCounters
-      try report.beginTable(TargetResult.columns)
+    try common.report("logbench.all/1", legend: Self.legend, waitsForIdle: false) {
+      workspace, report in
       let run = TargetRun(
         workspace: workspace, report: report, isQuick: quick, redis: redis,
         idleWaitSeconds: common.idleWait)
       for part in TargetPart.allCases where only == nil || only == part { try run.measure(part) }
-      try report.finish(workspace.hostCounters.backgroundLoad(since: before))
     }
   }
 

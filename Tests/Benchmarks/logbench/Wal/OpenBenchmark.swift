@@ -13,48 +13,18 @@ struct OpenBenchmark {
   let rounds: Int
   let bytes: Int
 
-  /// The payload bytes to append to a newly opened log to create its tail.
-  ///
-  /// A newly opened log starts with small segments. This amount fills those and about three
-  /// quarters of a full-size active segment, which is close to the worst case for recovery.
-  private var tailBytes: Int { options.engine.segmentBytes / 8 * 9 }
-
-  func run(_ report: inout Report) throws {
-    try report.beginTable(OpenResult.columns)
-    let table = report
-    try measure(table) { try table.row($0) }
-  }
-
-  /// Runs all rounds, then passes each result to `onResult`.
-  func measure(_ report: Report, _ onResult: (OpenResult) throws -> Void) throws {
-    let before = workspace.hostCounters
-    var small = try makeTrial(of: bytes / 10, in: "tenth", report)
-    var large = try makeTrial(of: bytes, in: "whole", report)
-    for round in 1...rounds {
-      report.progress("open: round \(round) of \(rounds)")
+  /// Returns the results of the small log, followed by those of the full-size log.
+  func measure() throws -> [OpenResult] {
+    var small = try OpenTrial(workspace.freshPath("tenth"), options: options, bytes: bytes / 10)
+    var large = try OpenTrial(workspace.freshPath("whole"), options: options, bytes: bytes)
+    try ProgressLine.rounds(rounds, of: "open") {
       try small.run()
       try large.run()
     }
     for name in ["tenth", "whole"] { workspace.discard(name) }
     large.clean.compare(with: small.clean)
     large.killed.compare(with: small.killed)
-    let load = workspace.hostCounters.backgroundLoad(since: before)
-    for var result in [small.clean, small.killed, large.clean, large.killed] {
-      result.backgroundLoad = load
-      try onResult(result)
-    }
-  }
-
-  /// Creates a log with `bytes` of payload and returns a trial for it.
-  private func makeTrial(of bytes: Int, in name: String, _ report: Report) throws -> OpenTrial {
-    let (path, filler) = (workspace.freshPath(name), LogFiller())
-    try filler.build(path, options: options, bytes: bytes) {
-      report.progress(
-        "open: writing \(TextFormat.bytes(bytes)), \(ReportFormat.percentage($0, of: bytes))")
-    }
-    return OpenTrial(
-      path: path, options: options, filler: filler, tailBytes: tailBytes,
-      entriesMax: LogIndex(bytes / (1 << 10)))
+    return [small.clean, small.killed, large.clean, large.killed]
   }
 }
 
@@ -62,21 +32,24 @@ struct OpenBenchmark {
 private struct OpenTrial {
   let path: String
   let options: LogOptions
-  let filler: LogFiller
-  let tailBytes: Int
+  let filler = LogFiller()
   /// The number of entries to retain. Compacting older entries keeps the log's size constant.
   let entriesMax: LogIndex
   var clean = OpenResult(shutdown: .close)
   var killed = OpenResult(shutdown: .kill)
 
-  init(
-    path: String, options: LogOptions, filler: LogFiller, tailBytes: Int, entriesMax: LogIndex
-  ) {
+  /// The payload bytes to append to a newly opened log to create its tail.
+  ///
+  /// A newly opened log starts with small segments. This amount fills those and about three
+  /// quarters of a full-size active segment, which is close to the worst case for recovery.
+  private var tailBytes: Int { options.engine.segmentBytes / 8 * 9 }
+
+  /// Creates a log with `bytes` of payload.
+  init(_ path: String, options: LogOptions, bytes: Int) throws {
     self.path = path
     self.options = options
-    self.filler = filler
-    self.tailBytes = tailBytes
-    self.entriesMax = entriesMax
+    entriesMax = LogIndex(bytes / (1 << 10))
+    try filler.build(path, options: options, bytes: bytes)
   }
 
   mutating func run() throws {
@@ -111,7 +84,7 @@ private struct OpenTrial {
     try probe.readWarm()
     let start = Clock.nanoseconds
     let log = try SegmentedLog.open(path, options: options)
-    result.openTimes.append(Double(Clock.nanoseconds - start))
+    result.milliseconds.append(Double(Clock.nanoseconds - start) / 1e6)
     result.fileBytes = max(result.fileBytes, probe.bytes)
     result.segments = max(result.segments, log.status.segmentCount)
     return log
@@ -129,46 +102,26 @@ struct OpenResult {
   }
 
   let shutdown: Shutdown
-  /// The open time of each round, in nanoseconds.
-  var openTimes: [Double] = []
+  /// The open time of each round.
+  var milliseconds: [Double] = []
   var fileBytes = 0
   var segments = 0
   /// The open time divided by that of the small log, for each round. Empty for the small log.
   private(set) var ratios: [Double] = []
-  var backgroundLoad = BackgroundLoad()
-
-  var nanoseconds: Double { Statistics.median(openTimes) }
-  var ratio: Double? { ratios.isEmpty ? nil : Statistics.median(ratios) }
 
   mutating func compare(with small: OpenResult) {
-    ratios = zip(openTimes, small.openTimes).map { $0 / max($1, 1) }
+    ratios = milliseconds.ratios(to: small.milliseconds)
   }
-}
 
-extension OpenResult: Reportable {
-  static let columns = [
-    Column("open", 24, .left), Column("segments", 9), Column("ms", 8), Column("min-max", 14),
-    Column("vs. 1/10", 11),
-  ]
-
-  var cells: [String] {
+  var cells: [Cell] {
     [
-      "after \(shutdown), \(TextFormat.bytes(fileBytes))", "\(segments)",
-      TextFormat.decimal(nanoseconds / 1e6, 1),
-      ReportFormat.range(openTimes.map { $0 / 1e6 }, 1),
-      ratio.map { TextFormat.decimal($0, 2) } ?? "",
-    ]
-  }
-
-  func write(to line: inout JSONWriter) {
-    line.field("part", "open")
-    line.field("scenario", "after \(shutdown)")
-    line.field("file_bytes", fileBytes)
-    line.field("segments", segments)
-    line.field("open_ns", nanoseconds, places: 0)
-    line.field("opens_ns", openTimes, places: 0)
-    line.field("ratio_to_tenth", ratio, places: 4)
-    line.field("ratios_to_tenth", ratios, places: 4)
-    line.field(backgroundLoad)
+      .label(
+        "open", "after \(shutdown)", width: 12,
+        json: ["part": "open", "scenario": "after \(shutdown)"]),
+      .number("MB", Double(fileBytes) / 1e6, key: "megabytes"),
+      .count("segments", segments),
+      .number("ms", milliseconds.median, places: 1, key: "median_ms"),
+      .range(milliseconds, places: 1, key: "times_ms"),
+    ] + Cell.ratio(ratios, title: "vs. 1/10")
   }
 }

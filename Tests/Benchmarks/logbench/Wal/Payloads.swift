@@ -35,13 +35,13 @@ struct LogFiller {
   /// Creates a log with `bytes` of payload and closes it.
   ///
   /// This setup is not measured, so the log is synced only on close.
-  func build(
-    _ path: String, options: LogOptions, bytes: Int, progress: (Int) -> Void
-  ) throws {
+  func build(_ path: String, options: LogOptions, bytes: Int) throws {
     var options = options
     options.engine.syncMode = .never
     let log = try SegmentedLog.open(path, options: options)
-    try fill(log, bytes: bytes, progress: progress)
+    try fill(log, bytes: bytes) {
+      ProgressLine.show("writing a log of \(TextFormat.bytes(bytes))", $0, of: bytes)
+    }
     try blocking { try await log.close() }
   }
 }

@@ -20,39 +20,23 @@ struct ReplayBenchmark {
   let rounds: Int
   let bytes: Int
 
-  func run(_ report: inout Report) throws {
-    try report.beginTable(ReplayResult.columns)
-    let table = report
-    try measure(table) { try table.row($0) }
-  }
-
-  /// Measures each cache state and passes its result to `onResult` immediately.
-  func measure(_ report: Report, _ onResult: (ReplayResult) throws -> Void) throws {
+  /// Returns the result for each cache state.
+  func measure() throws -> [ReplayResult] {
     let path = workspace.freshPath("replay")
-    try LogFiller().build(path, options: options, bytes: bytes) {
-      report.progress("replay: writing a log, \(ReportFormat.percentage($0, of: bytes))")
-    }
+    defer { workspace.discard("replay") }
+    try LogFiller().build(path, options: options, bytes: bytes)
     let probe = try ReadProbe(log: path)
-    for cache in Cache.allCases { try onResult(measure(cache, path, probe, report)) }
-    workspace.discard("replay")
-  }
-
-  private func measure(
-    _ cache: Cache, _ path: String, _ probe: ReadProbe, _ report: Report
-  ) throws -> ReplayResult {
-    let before = workspace.hostCounters
-    var result = ReplayResult(cache: cache, logBytes: probe.bytes)
-    for round in 1...rounds {
-      report.progress("replay, \(cache): round \(round) of \(rounds)")
-      try prepare(cache, probe)
-      result.cachedFractions.append(try probe.cachedFraction())
-      result.replays.append(try ReplaySample.runInChildProcess(path))
-      try prepare(cache, probe)
-      result.probeNanoseconds.append(
-        cache == .cold ? try probe.readCold() : try probe.readWarm())
+    return try Cache.allCases.map { cache in
+      var result = ReplayResult(cache: cache, logBytes: probe.bytes)
+      try ProgressLine.rounds(rounds, of: "replay, \(cache)") {
+        try prepare(cache, probe)
+        result.cachedFractions.append(try probe.cachedFraction())
+        result.replays.append(try ReplaySample.runInChildProcess(path))
+        try prepare(cache, probe)
+        result.probeNanoseconds.append(cache == .cold ? try probe.readCold() : try probe.readWarm())
+      }
+      return result
     }
-    result.backgroundLoad = workspace.hostCounters.backgroundLoad(since: before)
-    return result
   }
 
   private func prepare(_ cache: Cache, _ probe: ReadProbe) throws(ProbeError) {
@@ -65,55 +49,42 @@ struct ReplayBenchmark {
 
 /// The measurements from one replay.
 struct ReplaySample {
-  var entries = 0
-  var payloadBytes = 0
-  /// The time spent scanning the directory.
-  var scanNanoseconds: UInt64 = 0
-  /// The time spent reading and verifying entries.
-  var replayNanoseconds: UInt64 = 0
-  var cpuNanoseconds: UInt64 = 0
-  var peakBytes: UInt64 = 0
-
-  var nanoseconds: UInt64 { scanNanoseconds + replayNanoseconds }
+  var payloadBytes: UInt64
+  var nanoseconds: UInt64
+  var cpuNanoseconds: UInt64
+  var peakBytes: UInt64
 
   /// Replays the log at `path` in this process.
   static func run(_ path: String) throws -> ReplaySample {
-    var replay = ReplaySample()
     let start = Clock.nanoseconds
     let directory = try POSIXDirectory(path: path)
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(directory))
     guard let view = LogView(diagnosis, in: directory) else {
-      throw RecoveryError(.noLog, "\(path): no log found in this directory")
+      throw BenchmarkError(reason: "\(path): no log found in this directory")
     }
-    let scanEnd = Clock.nanoseconds
+    var payloadBytes = 0
     try view.replay { entries in
-      replay.entries += entries.count
-      for entry in entries { replay.payloadBytes += entry.payload.count }
+      for entry in entries { payloadBytes += entry.payload.count }
       return true
     }
-    replay.scanNanoseconds = scanEnd - start
-    replay.replayNanoseconds = Clock.nanoseconds - scanEnd
-    replay.cpuNanoseconds = CPUTime.nanoseconds
-    replay.peakBytes = PeakMemory.bytes
-    return replay
+    return ReplaySample(
+      payloadBytes: UInt64(payloadBytes), nanoseconds: Clock.nanoseconds - start,
+      cpuNanoseconds: CPUTime.nanoseconds, peakBytes: PeakMemory.bytes)
   }
 
   /// Replays the log at `path` in a child process.
   static func runInChildProcess(_ path: String) throws -> ReplaySample {
     let output = try ProcessRunner.output(of: [ReplayOnce.name, path])
     let numbers = output.split(separator: " ").compactMap { UInt64($0) }
-    guard numbers.count == 6 else {
-      throw BenchmarkError(reason: "expected 6 numbers from \(ReplayOnce.name), found '\(output)'")
+    guard numbers.count == 4 else {
+      throw BenchmarkError(reason: "expected 4 numbers from \(ReplayOnce.name), found '\(output)'")
     }
     return ReplaySample(
-      entries: Int(numbers[0]), payloadBytes: Int(numbers[1]), scanNanoseconds: numbers[2],
-      replayNanoseconds: numbers[3], cpuNanoseconds: numbers[4], peakBytes: numbers[5])
+      payloadBytes: numbers[0], nanoseconds: numbers[1], cpuNanoseconds: numbers[2],
+      peakBytes: numbers[3])
   }
 
-  fileprivate var line: String {
-    "\(entries) \(payloadBytes) \(scanNanoseconds) \(replayNanoseconds) "
-      + "\(cpuNanoseconds) \(peakBytes)"
-  }
+  fileprivate var line: String { "\(payloadBytes) \(nanoseconds) \(cpuNanoseconds) \(peakBytes)" }
 }
 
 /// The hidden subcommand that runs one replay and prints its measurements.
@@ -138,75 +109,28 @@ struct ReplayResult {
   var probeNanoseconds: [UInt64] = []
   /// The fraction of the log that was in the page cache at the start of each replay.
   var cachedFractions: [Double] = []
-  var backgroundLoad = BackgroundLoad()
 
-  /// The raw read time divided by the replay time, for each round.
-  var ratios: [Double] {
-    zip(probeNanoseconds, replays).map { Double($0) / Double($1.nanoseconds) }
+  // The throughput of the replay and of the raw read in each round, in MB/s.
+  private var logSpeeds: [Double] {
+    replays.map { Double(logBytes) * 1e3 / Double($0.nanoseconds) }
   }
+  private var probeSpeeds: [Double] { probeNanoseconds.map { Double(logBytes) * 1e3 / Double($0) } }
 
-  /// The row label. It shows the cached percentage if the cache was not in the intended state.
-  private var name: String {
-    let fraction = Statistics.median(cachedFractions)
-    let isAsIntended = cache == .cold ? fraction < 0.01 : fraction > 0.99
-    return isAsIntended
-      ? "\(cache), \(TextFormat.bytes(logBytes))"
-      : "\(cache), \(TextFormat.decimal(fraction * 100, 0))% cached"
-  }
+  var ratios: [Double] { logSpeeds.ratios(to: probeSpeeds) }
+  var peakMegabytes: [Double] { replays.map { Double($0.peakBytes) / 1e6 } }
 
-  private func median(_ value: (ReplaySample) -> Double) -> Double {
-    Statistics.median(replays.map(value))
-  }
-
-  /// Returns the throughput in MB/s.
-  private func speed(_ bytes: Int, _ nanoseconds: Double) -> Double {
-    Double(bytes) * 1e3 / max(nanoseconds, 1)
-  }
-
-  var payloadSpeed: Double { median { speed($0.payloadBytes, Double($0.nanoseconds)) } }
-  var logSpeed: Double { median { speed(logBytes, Double($0.nanoseconds)) } }
-  var probeSpeed: Double {
-    Statistics.median(probeNanoseconds.map { speed(logBytes, Double($0)) })
-  }
-  var scanNanoseconds: Double { median { Double($0.scanNanoseconds) } }
-  var cpuNanosecondsPerKiB: Double {
-    median { Double($0.cpuNanoseconds) * 1024 / Double(max($0.payloadBytes, 1)) }
-  }
-  var peakBytes: UInt64 { replays.map(\.peakBytes).max() ?? 0 }
-}
-
-extension ReplayResult: Reportable {
-  static let columns = [
-    Column("replay", 18, .left), Column("payload MB/s", 13), Column("log MB/s", 9),
-    Column("raw MB/s", 9), Column("ratio", 6), Column("min-max", 12), Column("CPU us/KiB", 11),
-    Column("peak MB", 8),
-  ]
-
-  var cells: [String] {
-    [
-      name, TextFormat.decimal(payloadSpeed, 0),
-      TextFormat.decimal(logSpeed, 0), TextFormat.decimal(probeSpeed, 0),
-      TextFormat.decimal(Statistics.median(ratios), 2), ReportFormat.range(ratios, 2),
-      TextFormat.decimal(cpuNanosecondsPerKiB / 1e3, 2),
-      TextFormat.decimal(Double(peakBytes) / 1e6, 1),
-    ]
-  }
-
-  func write(to line: inout JSONWriter) {
-    line.field("part", "replay")
-    line.field("scenario", cache.rawValue)
-    line.field("entries", replays.first?.entries ?? 0)
-    line.field("payload_bytes", replays.first?.payloadBytes ?? 0)
-    line.field("log_bytes", logBytes)
-    line.field("cached_fraction_before", Statistics.median(cachedFractions), places: 4)
-    line.field("payload_megabytes_per_second", payloadSpeed, places: 1)
-    line.field("log_megabytes_per_second", logSpeed, places: 1)
-    line.field("probe_megabytes_per_second", probeSpeed, places: 1)
-    line.field("ratio", Statistics.median(ratios), places: 4)
-    line.field("ratios", ratios, places: 4)
-    line.field("scan_ns", scanNanoseconds, places: 0)
-    line.field("cpu_ns_per_kibibyte", cpuNanosecondsPerKiB, places: 1)
-    line.field("peak_resident_bytes", peakBytes)
-    line.field(backgroundLoad)
+  var cells: [Cell] {
+    let payloadSpeeds = replays.map { Double($0.payloadBytes) * 1e3 / Double($0.nanoseconds) }
+    let cpuCosts = replays.map { Double($0.cpuNanoseconds) / 1e3 * 1024 / Double($0.payloadBytes) }
+    return [
+      .label("replay", "\(cache)", width: 6, json: ["part": "replay", "scenario": "\(cache)"]),
+      .number("cached", cachedFractions.median, places: 2, key: "cached_fraction_before"),
+      .number("MB", Double(logBytes) / 1e6, key: "megabytes"),
+      .number("payload MB/s", payloadSpeeds.median, key: "payload_megabytes_per_second"),
+      .number("log MB/s", logSpeeds.median, key: "log_megabytes_per_second"),
+      .number("raw MB/s", probeSpeeds.median, key: "probe_megabytes_per_second"),
+      .number("CPU us/KiB", cpuCosts.median, places: 2, key: "cpu_us_per_kibibyte"),
+      .number("peak MB", peakMegabytes.max(), places: 1, key: "peak_megabytes"),
+    ] + Cell.ratio(ratios)
   }
 }

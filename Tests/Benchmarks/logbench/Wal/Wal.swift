@@ -23,13 +23,6 @@ struct Wal: ParsableCommand {
   @Option(help: "Run only the append scenarios whose name contains this text, such as 'threads'.")
   var scenario: String?
 
-  @Flag(
-    help: """
-      Compare appends with raw writes that include a log's overheads: unwritten extents, CPU time \
-      and appender threads.
-      """)
-  var loadedBaseline = false
-
   @Option(
     name: .customLong("compare"),
     help: """
@@ -55,18 +48,9 @@ struct Wal: ParsableCommand {
   @OptionGroup var common: CommonOptions
 
   func validate() throws {
-    guard !loadedBaseline || only == nil || only == .append else {
-      throw ValidationError("--loaded-baseline cannot be used with --only replay or --only open.")
-    }
-    guard externalBenchmarks.isEmpty || (!loadedBaseline && (only == nil || only == .append)) else {
-      throw ValidationError(
-        "--compare cannot be used with --loaded-baseline, --only replay or --only open.")
-    }
-    guard seconds > 0, seconds <= 600 else {
-      throw ValidationError("--seconds must be greater than 0 and at most 600.")
-    }
-    guard rounds >= 1, rounds <= 1000 else {
-      throw ValidationError("--rounds must be between 1 and 1000.")
+    try schedule.validate()
+    guard externalBenchmarks.isEmpty || includes(.append) else {
+      throw ValidationError("--compare cannot be used with --only replay or --only open.")
     }
     guard !scenarios.isEmpty else {
       let names = AppendScenario.all.map(\.name).joined(separator: "; ")
@@ -81,52 +65,39 @@ struct Wal: ParsableCommand {
   }
 
   func run() throws {
-    try common.run(measure)
+    try common.report("logbench.wal/2", legend: Self.legend) { workspace, report in
+      for scenario in scenarios where includes(.append) {
+        let bench = AppendBenchmark(
+          workspace: workspace, options: options, schedule: schedule,
+          externalBenchmarks: externalBenchmarks)
+        for row in try bench.measure(scenario).rows { try report.row(row) }
+      }
+      if includes(.replay) {
+        let bench = ReplayBenchmark(
+          workspace: workspace, options: options, rounds: rounds, bytes: replayBytes)
+        for result in try bench.measure() { try report.row(result.cells) }
+      }
+      if includes(.open) {
+        let bytes = openBytes ?? (only == .open ? 10 << 30 : 1 << 30)
+        let bench = OpenBenchmark(
+          workspace: workspace, options: options, rounds: rounds, bytes: bytes)
+        for result in try bench.measure() { try report.row(result.cells) }
+      }
+    }
   }
-
-  private func measure(in workspace: Workspace) throws {
-    var report = Report(
-      json: common.json, format: "logbench.wal/1",
-      legend: loadedBaseline ? Self.loadedBaselineLegend : Self.legend)
-    let before = workspace.hostCounters
-    if only == nil || only == .append {
-      try AppendBenchmark(
-        workspace: workspace, options: options, seconds: seconds, rounds: rounds,
-        scenarios: scenarios,
-        externalBenchmarks: externalBenchmarks, includesLoadedBaseline: loadedBaseline
-      ).run(&report)
-    }
-    if loadedBaseline {
-      return try report.finish(workspace.hostCounters.backgroundLoad(since: before))
-    }
-    if only == nil || only == .replay {
-      try ReplayBenchmark(
-        workspace: workspace, options: options, rounds: rounds, bytes: replayBytes
-      ).run(&report)
-    }
-    if only == nil || only == .open {
-      let bytes = openBytes ?? (only == .open ? 10 << 30 : 1 << 30)
-      try OpenBenchmark(workspace: workspace, options: options, rounds: rounds, bytes: bytes)
-        .run(&report)
-    }
-    try report.finish(workspace.hostCounters.backgroundLoad(since: before))
-  }
-
-  private static let loadedBaselineLegend = """
-    All values are throughput relative to raw synced overwrites from one thread, buffered or
-    O_DIRECT, whichever is faster.
-    log: raftlog
-    extent: raw writes to the unwritten extents of a new file, with zero fill after small writes
-    + CPU: like extent, with the CPU time per write raised to the log's, on one thread
-    + threads: like extent, with one thread per appender that blocks until its record is synced
-    """
 
   private static let legend = """
-    probe: raw synced writes of the same payload, buffered or O_DIRECT, whichever is faster
+    device: raw synced writes of the same payload, buffered or O_DIRECT, whichever is faster
+    ops/s and CPU: records per second, and CPU time per record
+    cached: the fraction of the log in the page cache before the replay
     raw: a raw read of the same segments, with O_DIRECT (cold) or from the page cache (warm)
-    ratio: the log's throughput divided by that of the probe, the raw read or the named program
+    ratio: the log's throughput divided by that of the device, the raw read or the named program
     vs. 1/10: the open time divided by that of a log of one tenth the size
     """
+
+  private var schedule: Schedule { Schedule(seconds: seconds, rounds: rounds) }
+
+  private func includes(_ part: WalPart) -> Bool { only == nil || only == part }
 
   private var scenarios: [AppendScenario] {
     guard let pattern = scenario else { return AppendScenario.all }

@@ -41,13 +41,3 @@ struct LatencyHistogram: Sendable {
     return UInt64(index - shift * 64) << UInt64(shift)
   }
 }
-
-enum Statistics {
-  /// Returns the median, or 0 if `values` is empty.
-  static func median(_ values: [Double]) -> Double {
-    guard !values.isEmpty else { return 0 }
-    let sorted = values.sorted()
-    let middle = sorted.count / 2
-    return sorted.count % 2 == 1 ? sorted[middle] : (sorted[middle - 1] + sorted[middle]) / 2
-  }
-}
