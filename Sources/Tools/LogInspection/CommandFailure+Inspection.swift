@@ -54,6 +54,9 @@ extension ExitStatus {
     default: "no log"
     }
   }
+
+  /// The style in which `label` is printed.
+  var tone: TextStyle { self == .clean ? .good : self == .recoverable ? .warning : .bad }
 }
 
 extension CommandFailure {

@@ -81,12 +81,16 @@ package struct DirectoryEvidence: Sendable {
   }
   /// The newest usable vote file, or `nil` if there is none or the two contradict each other.
   package var vote: VoteFile? {
-    let files = votes.compactMap(\.file)
-    guard let newest = files.max(by: { $0.generation < $1.generation }) else { return nil }
-    let isConsistent = files.allSatisfy {
+    guard let newest = newestVote else { return nil }
+    let isConsistent = votes.compactMap(\.file).allSatisfy {
       $0 == newest || $0.generation < newest.generation && $0.incarnation == newest.incarnation
     }
     return isConsistent ? newest : nil
+  }
+
+  /// The usable vote copy with the highest generation, even if the other copy contradicts it.
+  package var newestVote: VoteFile? {
+    votes.compactMap(\.file).max { $0.generation < $1.generation }
   }
 
   /// The highest manifest edit number that a frame, a vote file or the watermark references.

@@ -7,12 +7,13 @@ package struct AcceptedLoss: ExpressibleByArgument {
   package var loss: Loss
 
   package init?(argument: String) {
+    let parts = argument.split(separator: "-", omittingEmptySubsequences: false)
+    guard parts.count <= 2, let first = LogIndex(parts[0]), first >= 1 else { return nil }
     if argument.hasSuffix("-") {
-      guard let first = LogIndex(argument.dropLast()), first >= 1 else { return nil }
       loss = Loss(first: first)
     } else {
-      guard let range = IndexRange(argument: argument) else { return nil }
-      loss = Loss(range.indices)
+      guard let last = LogIndex(parts[parts.count - 1]), last >= first else { return nil }
+      loss = Loss(first...last)
     }
   }
 }

@@ -7,7 +7,7 @@ import RaftLogToolSupport
 ///
 /// Two entries count as equal only if both were read and verified. Entries are streamed, so neither
 /// log is loaded into memory.
-struct Diff: InspectCommand {
+struct Diff: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Compares the entries of two logs over their common index range.",
     discussion: """
@@ -25,21 +25,23 @@ struct Diff: InspectCommand {
   @Flag(help: "Print one JSON object per line, each with a `format` field.")
   var json = false
 
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func run() throws { try Report.run(format: "walinspect.diff/1", isJSON: json, inspect) }
+
+  private func inspect(_ report: Report) throws -> ExitStatus {
     var left = try FingerprintCursor(Inspection(a).requireReadable())
     var right = try FingerprintCursor(Inspection(b).requireReadable())
     let first = max(left.firstIndex, right.firstIndex)
     let last = min(left.lastIndex, right.lastIndex)
-    var report = DiffReport(asJSON: json)
-    if first <= last { try compare(&left, &right, first...last, &report, to: &output) }
-    try report.finish(left, right, to: &output)
-    return report.differences == 0 ? .clean : .differs
+    let common = first <= last ? first...last : nil
+    var diff = DiffReport(report)
+    if let common { try compare(&left, &right, common, &diff) }
+    try diff.finish(left, right, common)
+    return diff.differences == 0 ? .clean : .differs
   }
 
   private func compare(
     _ left: inout FingerprintCursor, _ right: inout FingerprintCursor,
-    _ range: ClosedRange<LogIndex>,
-    _ report: inout DiffReport, to output: inout Output
+    _ range: ClosedRange<LogIndex>, _ diff: inout DiffReport
   ) throws {
     let progress = ProgressLine("comparing")
     var index = range.lowerBound
@@ -48,14 +50,14 @@ struct Diff: InspectCommand {
       var through = index
       switch (a, b) {
       case (.entry(let a), .entry(let b)):
-        if a != b { try report.addMismatch(index, a, b, to: &output) }
+        if a != b { try diff.addMismatch(index, a, b) }
       case (.unreadable(let end), .entry), (.entry, .unreadable(let end)):
         let isLeft = if case .unreadable = a { true } else { false }
         through = min(end, range.upperBound)
-        try report.addUnreadable(index...through, isLeft ? ["A"] : ["B"], to: &output)
+        try diff.addUnreadable(index...through, isLeft ? ["A"] : ["B"])
       case (.unreadable(let a), .unreadable(let b)):
         through = min(a, b, range.upperBound)
-        try report.addUnreadable(index...through, ["A", "B"], to: &output)
+        try diff.addUnreadable(index...through, ["A", "B"])
       }
       if index & 0xFFF == 0 {
         progress.show(Int(clamping: index - range.lowerBound), of: Int(clamping: range.count))
@@ -71,12 +73,11 @@ private struct DiffReport {
   /// The number of entries that differ or are unreadable in either log.
   private(set) var differences: UInt64 = 0
   private var reportCount = 0
-  private let asJSON: Bool
+  private let report: Report
 
   private static let reportsMax = 20
-  private static let format = "walinspect.diff/1"
 
-  init(asJSON: Bool) { self.asJSON = asJSON }
+  init(_ report: Report) { self.report = report }
 
   /// Adds `count` entries to `differences`. Returns `true` if the caller should print this
   /// difference, or `false` if `reportsMax` differences have already been printed.
@@ -86,65 +87,47 @@ private struct DiffReport {
     return reportCount <= Self.reportsMax
   }
 
-  mutating func addMismatch(
-    _ index: LogIndex, _ a: EntryFingerprint, _ b: EntryFingerprint, to output: inout Output
-  ) throws {
+  mutating func addMismatch(_ index: LogIndex, _ a: EntryFingerprint, _ b: EntryFingerprint) throws
+  {
     guard countDifference(1) else { return }
-    if asJSON {
-      var json = JSONWriter(format: Self.format)
-      json.field("type", "difference")
+    try report.add("difference") { json in
       json.field("index", index)
       json.object("a") { $0.fingerprint(a) }
       json.object("b") { $0.fingerprint(b) }
-      try output.line(json)
-    } else {
-      try output.line("entry \(index): A has \(a.summary), B has \(b.summary)")
+    } text: {
+      ["entry \(index): A has \(a.summary), B has \(b.summary)"]
     }
   }
 
-  mutating func addUnreadable(
-    _ range: ClosedRange<LogIndex>, _ logs: [String], to output: inout Output
-  ) throws {
+  mutating func addUnreadable(_ range: ClosedRange<LogIndex>, _ logs: [String]) throws {
     guard countDifference(range.upperBound - range.lowerBound + 1) else { return }
-    if asJSON {
-      var json = JSONWriter(format: Self.format)
-      json.field("type", "unreadable")
-      json.field("firstIndex", range.lowerBound)
-      json.field("lastIndex", range.upperBound)
+    try report.add("unreadable") { json in
+      json.indices(range.lowerBound, range.upperBound)
       json.strings("in", logs)
-      try output.line(json)
-    } else {
-      try output.line(
-        "\(RangeFormat.entries(range)): corrupt or missing in \(logs.joined(separator: " and "))")
+    } text: {
+      ["\(RangeFormat.entries(range)): corrupt or missing in \(logs.joined(separator: " and "))"]
     }
   }
 
-  func finish(_ a: FingerprintCursor, _ b: FingerprintCursor, to output: inout Output) throws {
-    let first = max(a.firstIndex, b.firstIndex)
-    let last = min(a.lastIndex, b.lastIndex)
-    if asJSON {
-      var json = JSONWriter(format: Self.format)
-      json.field("type", "summary")
-      json.field("firstIndex", first <= last ? first : nil)
-      json.field("lastIndex", first <= last ? last : nil)
+  /// Prints the summary. `common` is the range that was compared, if any.
+  func finish(_ a: FingerprintCursor, _ b: FingerprintCursor, _ common: ClosedRange<LogIndex>?)
+    throws
+  {
+    if reportCount > Self.reportsMax { try report.addText(["... further differences omitted"]) }
+    try report.add("summary") { json in
+      json.indices(common?.lowerBound, common?.upperBound)
       json.field("differences", differences)
-      json.object("a") { $0.range(a) }
-      json.object("b") { $0.range(b) }
-      try output.line(json)
-      return
+      json.object("a") { $0.indices(a.firstIndex, a.lastIndex) }
+      json.object("b") { $0.indices(b.firstIndex, b.lastIndex) }
+    } text: {
+      let ranges =
+        "A holds \(TextFormat.indices(a.firstIndex, a.lastIndex)), "
+        + "B holds \(TextFormat.indices(b.firstIndex, b.lastIndex))"
+      guard let common else { return ["no common index range: \(ranges)"] }
+      let compared = TextFormat.indices(common.lowerBound, common.upperBound)
+      let count = TextFormat.count(differences, "entry differs", "entries differ")
+      return ["compared \(compared) (\(ranges)): \(differences == 0 ? "equal" : count)"]
     }
-    if reportCount > Self.reportsMax { try output.line("... further differences omitted") }
-    let ranges =
-      "A holds \(TextFormat.indices(a.firstIndex, a.lastIndex)), "
-      + "B holds \(TextFormat.indices(b.firstIndex, b.lastIndex))"
-    guard first <= last else {
-      try output.line("no common index range: \(ranges)")
-      return
-    }
-    let result =
-      differences == 0
-      ? "equal" : TextFormat.count(differences, "entry differs", "entries differ")
-    try output.line("compared \(TextFormat.indices(first, last)) (\(ranges)): \(result)")
   }
 }
 
@@ -160,10 +143,5 @@ extension JSONWriter {
     field("kind", fingerprint.kind.description)
     field("length", fingerprint.length)
     checksum("crc", fingerprint.checksum)
-  }
-
-  fileprivate mutating func range(_ cursor: FingerprintCursor) {
-    field("firstIndex", cursor.firstIndex)
-    field("lastIndex", cursor.lastIndex)
   }
 }

@@ -8,6 +8,7 @@ import RaftLogToolSupport
 
 /// The `walinspect dump` command.
 struct Dump: InspectCommand {
+  static let format = "walinspect.dump/1"
   static let configuration = CommandConfiguration(
     abstract: "Prints every frame and entry in the segment files.",
     discussion: """
@@ -24,9 +25,10 @@ struct Dump: InspectCommand {
 
   @OptionGroup var history: HistoryOption
 
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func inspect(_ report: Report) throws -> ExitStatus {
+    let printer = EntryPrinter(report: report, keys: keys, withPayload: payload)
     if let archive = try ArchiveInspection(options)?.archive {
-      return try dump(archive, to: &output)
+      return try dump(archive, with: printer)
     }
     guard history.value == nil else {
       throw CommandFailure(.usage, "--history needs an archive, and \(options.path) is not one")
@@ -36,11 +38,9 @@ struct Dump: InspectCommand {
     var done = 0
     let total = inspection.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }
     for segment in inspection.segments where mayOverlapRange(segment) {
-      var printer = SegmentPrinter(
-        segment, in: inspection, range: range, keys: keys, withPayload: payload,
-        asJSON: options.json)
+      var frames = SegmentPrinter(segment, in: inspection, range: range, entries: printer)
       // If the dump goes to a terminal, the output itself shows the progress.
-      try printer.print(to: &output) { offset in
+      try frames.print { offset in
         if !Terminal.output.isTerminal { progress.show(done + offset, of: total) }
       }
       done += segment.fileBytes ?? 0
@@ -49,15 +49,14 @@ struct Dump: InspectCommand {
   }
 
   /// Prints the archived entries. Reports damaged objects and gaps, and continues after them.
-  private func dump(_ archive: Archive, to output: inout Output) throws -> ExitStatus {
+  private func dump(_ archive: Archive, with printer: EntryPrinter) throws -> ExitStatus {
     let catalog = try archive.catalog(history.value)
-    let printer = EntryPrinter(keys: keys, withPayload: payload, asJSON: options.json)
     let progress = ProgressLine("dumping")
     var status = ExitStatus.clean
     var end: LogIndex?
     for archived in catalog.archivedEntries(from: range.indices.lowerBound) {
       if let end, end < range.indices.upperBound {
-        try output.flush()
+        try printer.report.flush()
         Output.printDiagnostic(
           "the archive is missing \(RangeFormat.entries(end + 1, archived.lowerBound - 1))")
       }
@@ -67,14 +66,14 @@ struct Dump: InspectCommand {
       while next <= last {
         do {
           try archive.read(next...last, in: catalog) { entries in
-            for entry in entries { try printer.print(entry, to: &output) }
+            for entry in entries { try printer.print(entry) }
             if !Terminal.output.isTerminal { progress.show("entry \(entries[0].index)") }
             return true
           }
           break
         } catch let error as ArchiveError {
           guard let object = error.object else { throw error }
-          try output.flush()
+          try printer.report.flush()
           Output.printDiagnostic(error.message)
           (status, next) = (max(status, ExitStatus(error.code)), object.last.index + 1)
         }
@@ -100,9 +99,7 @@ private struct SegmentPrinter {
   private let inspection: Inspection
   private let name: String
   private let range: RangeOptions
-  private let keys: KeyFilter
-  private let withPayload: Bool
-  private let asJSON: Bool
+  private let entries: EntryPrinter
   /// The batches in this file that are part of the log, keyed by offset.
   private var logBatches: [Int: BatchLocation] = [:]
   /// The ordinal that the next frame should have.
@@ -112,73 +109,71 @@ private struct SegmentPrinter {
   private var previousChecksum: UInt32
 
   init(
-    _ segment: SegmentEvidence, in inspection: Inspection, range: RangeOptions, keys: KeyFilter,
-    withPayload: Bool, asJSON: Bool
+    _ segment: SegmentEvidence, in inspection: Inspection, range: RangeOptions,
+    entries: EntryPrinter
   ) {
     self.segment = segment
     self.inspection = inspection
     self.range = range
-    self.keys = keys
-    self.withPayload = withPayload
-    self.asJSON = asJSON
+    self.entries = entries
     name = inspection.fileName(segment.record)
     previousChecksum = segment.record.headerChecksum
   }
 
-  mutating func print(to output: inout Output, progress: (Int) -> Void) throws {
+  mutating func print(progress: (Int) -> Void) throws {
     guard let manifest = inspection.manifest else { return }
     guard segment.fileBytes != nil, !segment.isUnopenable,
       segment.header == .valid || segment.header == .corrupt
     else {
-      try printUnreadable(to: &output)
-      return
+      return try printUnreadable()
     }
     let header = segment.record.header(group: manifest.group)
     let file = try inspection.directory.open(segment.record.fileName, .read)
     let batches = try segment.batches(in: file, header: header)
     logBatches = Dictionary(batches.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
-    try print(header, to: &output)
+    try print(header)
     var regions = try RegionIterator(file, header: header)
     while let region = try regions.next() {
       switch region {
       case .frame(let frame, let body, let offset):
-        try print(frame, body, at: offset, to: &output)
+        try print(frame, body, at: offset)
         progress(offset)
-      case .footer(let byteRange): try print("footer", byteRange, to: &output)
-      case .corrupt(let byteRange): try print("corrupt", byteRange, to: &output)
-      case .zeros(let byteRange): try print("zeros", byteRange, to: &output)
+      case .footer(let byteRange): try print("footer", byteRange)
+      case .corrupt(let byteRange): try print("corrupt", byteRange)
+      case .zeros(let byteRange): try print("zeros", byteRange)
       }
     }
   }
 
   // MARK: Regions
 
-  private func makeRecord(_ type: String, _ offset: Int) -> JSONWriter {
-    var json = JSONWriter(format: EntryPrinter.format)
-    json.field("type", type)
-    json.field("file", name)
-    json.field("offset", offset)
-    return json
-  }
-
-  private func printUnreadable(to output: inout Output) throws {
-    let openError = segment.isUnopenable ? segment.failure.map { "\($0)" } : nil
-    let detail =
-      openError ?? (segment.fileBytes == nil ? "the file is missing" : segment.headerDetail)
-    if asJSON {
-      var json = makeRecord("unreadable", 0)
-      json.field("firstIndex", segment.record.firstIndex)
-      json.field("lastIndex", segment.record.end?.index)
-      json.field("detail", detail)
-      try output.line(json)
-    } else {
-      try output.line("\(TextFormat.escaped(name)): \(TextFormat.escaped(detail))")
+  /// Prints the record for the region at `offset`.
+  private func add(
+    _ type: String, at offset: Int, fields: (inout JSONWriter) -> Void, text: () -> String
+  ) throws {
+    try entries.report.add(type) { json in
+      json.field("file", name)
+      json.field("offset", offset)
+      fields(&json)
+    } text: {
+      [text()]
     }
   }
 
-  private func print(_ header: SegmentHeader, to output: inout Output) throws {
-    if asJSON {
-      var json = makeRecord("header", 0)
+  private func printUnreadable() throws {
+    let openError = segment.isUnopenable ? segment.failure.map { "\($0)" } : nil
+    let detail =
+      openError ?? (segment.fileBytes == nil ? "the file is missing" : segment.headerDetail)
+    try add("unreadable", at: 0) { json in
+      json.indices(segment.record.firstIndex, segment.record.end?.index)
+      json.field("detail", detail)
+    } text: {
+      "\(TextFormat.escaped(name)): \(TextFormat.escaped(detail))"
+    }
+  }
+
+  private func print(_ header: SegmentHeader) throws {
+    try add("header", at: 0) { json in
       json.field("group", header.group.description)
       json.field("uid", header.uid.description)
       json.field("purpose", "\(header.purpose)")
@@ -187,36 +182,29 @@ private struct SegmentPrinter {
       json.field("previousTerm", header.previousTerm)
       json.checksum("crc", header.checksum)
       json.field("isValid", segment.header == .valid)
-      try output.line(json)
-      return
-    }
-    let state = segment.header == .valid ? "" : "; corrupt header: \(segment.headerDetail)"
-    try output.line(
-      Terminal.output.styled(TextFormat.escaped(name), .heading)
+    } text: {
+      let state = segment.header == .valid ? "" : "; corrupt header: \(segment.headerDetail)"
+      return Terminal.output.styled(TextFormat.escaped(name), .heading)
         + ": first index \(header.firstIndex), previous term \(header.previousTerm), "
         + "origin \(header.purpose.name), uid \(header.uid), group \(header.group), "
-        + "crc \(Hex.string(header.checksum))\(state)")
+        + "crc \(Hex.string(header.checksum))\(state)"
+    }
   }
 
   /// Prints the type, offset and size of a region that is not a frame. Prints nothing if the dump
   /// is limited to an index range, except that a search for keys always reports corrupt regions.
-  private func print(_ type: String, _ byteRange: Range<Int>, to output: inout Output) throws {
-    guard keys.isActive ? type == "corrupt" : !range.isLimited else { return }
-    if asJSON {
-      var json = makeRecord(type, byteRange.lowerBound)
+  private func print(_ type: String, _ byteRange: Range<Int>) throws {
+    guard entries.keys.isActive ? type == "corrupt" : !range.isLimited else { return }
+    try add(type, at: byteRange.lowerBound) { json in
       json.field("bytes", byteRange.count)
-      try output.line(json)
-    } else {
+    } text: {
       let tone: TextStyle = type == "corrupt" ? .bad : .faint
-      try output.line(
-        "byte \(byteRange.lowerBound), " + Terminal.output.styled(type, tone)
-          + ": \(TextFormat.count(byteRange.count, "byte", "bytes"))")
+      return "byte \(byteRange.lowerBound), " + Terminal.output.styled(type, tone)
+        + ": \(TextFormat.count(byteRange.count, "byte", "bytes"))"
     }
   }
 
-  private mutating func print(
-    _ frame: Frame, _ body: SegmentReader.Body, at offset: Int, to output: inout Output
-  ) throws {
+  private mutating func print(_ frame: Frame, _ body: SegmentReader.Body, at offset: Int) throws {
     let isInOrder = frame.ordinal == expectedOrdinal && frame.previousChecksum == previousChecksum
     expectedOrdinal = frame.ordinal &+ 1
     previousChecksum = frame.checksum
@@ -224,15 +212,11 @@ private struct SegmentPrinter {
     if range.isLimited {
       guard let header, header.indices.overlaps(range.indices) else { return }
     }
-    if !keys.isActive || error != nil {
-      if asJSON {
-        try printJSON(frame, header, at: offset, isInOrder, error, to: &output)
-      } else {
-        try printText(frame, header, at: offset, isInOrder, error, to: &output)
-      }
+    if !entries.keys.isActive || error != nil {
+      try print(frame, header, at: offset, isInOrder, error)
     }
     guard let header, !rows.isEmpty else { return }
-    try print(rows, header, body, at: offset, to: &output)
+    try print(rows, header, body, at: offset)
   }
 
   private func parts(
@@ -245,62 +229,54 @@ private struct SegmentPrinter {
     }
   }
 
-  private func printJSON(
-    _ frame: Frame, _ header: BatchHeader?, at offset: Int, _ isInOrder: Bool,
-    _ error: FormatError?, to output: inout Output
+  private func print(
+    _ frame: Frame, _ header: BatchHeader?, at offset: Int, _ isInOrder: Bool, _ error: FormatError?
   ) throws {
-    var json = makeRecord("frame", offset)
-    json.field("bytes", frame.extent)
-    json.field("ordinal", frame.ordinal)
-    json.field("kind", frame.kind.name)
-    json.field("durableOrdinal", frame.durableOrdinal)
-    json.field("manifestEdit", frame.manifestEdit)
-    json.field("truncateAfter", frame.truncateAfter)
-    json.field("skip", frame.skip)
-    json.checksum("crc", frame.checksum)
-    json.field("isInOrder", isInOrder)
-    json.field("error", error?.message)
-    if let header {
-      json.field("firstIndex", header.firstIndex)
-      json.field("lastIndex", header.lastIndex)
-      json.field("codec", "\(header.codec)")
-      json.field("storedBytes", header.storedBytes)
-      json.field("rawBytes", header.rawBytes)
-      json.checksum("batchCrc", header.checksum)
+    try add("frame", at: offset) { json in
+      json.field("bytes", frame.extent)
+      json.field("ordinal", frame.ordinal)
+      json.field("kind", frame.kind.name)
+      json.field("durableOrdinal", frame.durableOrdinal)
+      json.field("manifestEdit", frame.manifestEdit)
+      json.field("truncateAfter", frame.truncateAfter)
+      json.field("skip", frame.skip)
+      json.checksum("crc", frame.checksum)
+      json.field("isInOrder", isInOrder)
+      json.field("error", error?.message)
+      if let header {
+        json.indices(header.firstIndex, header.lastIndex)
+        json.field("codec", "\(header.codec)")
+        json.field("storedBytes", header.storedBytes)
+        json.field("rawBytes", header.rawBytes)
+        json.checksum("batchCrc", header.checksum)
+      }
+    } text: {
+      var line = "byte \(offset), frame \(frame.ordinal): \(frame.kind.name)"
+      if let header {
+        line +=
+          ", \(RangeFormat.entries(header.indices)), codec \(header.codec), "
+          + "\(TextFormat.count(header.storedBytes, "byte", "bytes")) stored, "
+          + "\(TextFormat.count(header.rawBytes)) uncompressed"
+      }
+      line += ", durable through frame \(frame.durableOrdinal), manifest edit \(frame.manifestEdit)"
+      if let truncation = frame.truncateAfter { line += ", truncates after entry \(truncation)" }
+      if frame.skip > 0 { line += ", skips \(TextFormat.count(frame.skip, "entry", "entries"))" }
+      line += ", crc \(Hex.string(frame.checksum))"
+      let terminal = Terminal.output
+      if !isInOrder { line += terminal.styled(", not chained to the previous frame", .warning) }
+      if let error { line += terminal.styled(", corrupt: \(error.message)", .bad) }
+      return line
     }
-    try output.line(json)
-  }
-
-  private func printText(
-    _ frame: Frame, _ header: BatchHeader?, at offset: Int, _ isInOrder: Bool,
-    _ error: FormatError?, to output: inout Output
-  ) throws {
-    var line = "byte \(offset), frame \(frame.ordinal): \(frame.kind.name)"
-    if let header {
-      line +=
-        ", \(RangeFormat.entries(header.indices)), codec \(header.codec), "
-        + "\(TextFormat.count(header.storedBytes, "byte", "bytes")) stored, "
-        + "\(TextFormat.count(header.rawBytes)) uncompressed"
-    }
-    line += ", durable through frame \(frame.durableOrdinal), manifest edit \(frame.manifestEdit)"
-    if let truncation = frame.truncateAfter { line += ", truncates after entry \(truncation)" }
-    if frame.skip > 0 { line += ", skips \(TextFormat.count(frame.skip, "entry", "entries"))" }
-    line += ", crc \(Hex.string(frame.checksum))"
-    let terminal = Terminal.output
-    if !isInOrder { line += terminal.styled(", not chained to the previous frame", .warning) }
-    if let error { line += terminal.styled(", corrupt: \(error.message)", .bad) }
-    try output.line(line)
   }
 
   // MARK: Entries
 
   private func print(
-    _ rows: [BatchRow], _ header: BatchHeader, _ body: SegmentReader.Body, at offset: Int,
-    to output: inout Output
+    _ rows: [BatchRow], _ header: BatchHeader, _ body: SegmentReader.Body, at offset: Int
   ) throws {
     var payloads: [LogIndex: Bytes] = [:]
-    if case .batch(let batch, _) = body, let entries = try? batch.entries() {
-      for entry in entries { payloads[entry.index] = entry.payload }
+    if case .batch(let batch, _) = body, let decoded = try? batch.entries() {
+      for entry in decoded { payloads[entry.index] = entry.payload }
     }
     let location = logBatches[offset]
     for (i, row) in rows.enumerated() {
@@ -308,8 +284,7 @@ private struct SegmentPrinter {
       guard range.indices.contains(index) else { continue }
       var status = entryStatus(of: index, location)
       if case .corrupt = body, location == nil || status == .live { status = .corrupt }
-      try EntryPrinter(keys: keys, withPayload: withPayload, asJSON: asJSON)
-        .print(row, index, status, payloads[index], to: &output)
+      try entries.print(row, index, status, payloads[index])
     }
   }
 
@@ -317,35 +292,29 @@ private struct SegmentPrinter {
     guard let location, index >= location.firstIndex, index <= location.lastIndex,
       index <= segment.record.end?.index ?? .max
     else { return .dropped }
-    return index < inspection.manifest?.firstIndex ?? 1 ? .compacted : .live
+    return index < inspection.firstIndex ? .compacted : .live
   }
 }
 
 /// Prints entries with their decoded contents.
 private struct EntryPrinter {
-  static let format = "walinspect.dump/1"
   /// Without `--payload`, text output truncates each argument to this many bytes.
   private static let argumentBytesMax = 64
 
+  let report: Report
   let keys: KeyFilter
   let withPayload: Bool
-  let asJSON: Bool
 
-  func print(_ entry: Entry, to output: inout Output) throws {
+  func print(_ entry: Entry) throws {
     let row = BatchRow(
       term: entry.term, kind: entry.kind, length: entry.payload.count, checksum: entry.checksum)
-    try print(row, entry.index, .live, entry.payload, to: &output)
+    try print(row, entry.index, .live, entry.payload)
   }
 
-  func print(
-    _ row: BatchRow, _ index: LogIndex, _ status: EntryStatus, _ payload: Bytes?,
-    to output: inout Output
-  ) throws {
+  func print(_ row: BatchRow, _ index: LogIndex, _ status: EntryStatus, _ payload: Bytes?) throws {
     let contents = payload.map { DecodedPayload($0, kind: row.kind) } ?? .undecodable
     guard let decoded = keys.apply(to: contents) else { return }
-    if asJSON {
-      var json = JSONWriter(format: Self.format)
-      json.field("type", "entry")
+    try report.add("entry") { json in
       json.field("index", index)
       json.field("term", row.term)
       json.field("kind", row.kind.description)
@@ -354,30 +323,26 @@ private struct EntryPrinter {
       json.field("status", status.rawValue)
       decoded.write(to: &json)
       if withPayload {
-        if let payload { json.base64("payload", payload) } else { json.nullPayload() }
+        if let payload {
+          json.base64("payload", payload)
+        } else {
+          json.field("payload", String?.none)
+        }
       }
-      try output.line(json)
-    } else {
-      try output.line(text(row, index, status, payload, decoded))
+    } text: {
+      var line =
+        "  entry \(index): term \(row.term), kind \(row.kind), "
+        + "\(TextFormat.count(row.length, "byte", "bytes")), crc \(Hex.string(row.checksum))"
+      if status != .live { line += Terminal.output.styled(", \(status.label)", .warning) }
+      if let text = decoded.text(argumentBytesMax: withPayload ? .max : Self.argumentBytesMax) {
+        line += text
+      } else if withPayload {
+        line += payload.map { " \"\(TextFormat.escaped($0))\"" } ?? ", payload not readable"
+      } else if keys.isActive {
+        line += ", keys unknown"
+      }
+      return [line]
     }
-  }
-
-  private func text(
-    _ row: BatchRow, _ index: LogIndex, _ status: EntryStatus, _ payload: Bytes?,
-    _ decoded: DecodedPayload
-  ) -> String {
-    var line =
-      "  entry \(index): term \(row.term), kind \(row.kind), "
-      + "\(TextFormat.count(row.length, "byte", "bytes")), crc \(Hex.string(row.checksum))"
-    if status != .live { line += Terminal.output.styled(", \(status.label)", .warning) }
-    if let text = decoded.text(argumentBytesMax: withPayload ? .max : Self.argumentBytesMax) {
-      line += text
-    } else if withPayload {
-      line += payload.map { " \"\(TextFormat.escaped($0))\"" } ?? ", payload not readable"
-    } else if keys.isActive {
-      line += ", keys unknown"
-    }
-    return line
   }
 }
 
@@ -393,11 +358,6 @@ private enum EntryStatus: String {
     case .corrupt: "corrupt"
     }
   }
-}
-
-extension JSONWriter {
-  /// Writes a null payload for an unreadable entry.
-  fileprivate mutating func nullPayload() { field("payload", String?.none) }
 }
 
 extension SegmentPurpose {

@@ -5,7 +5,7 @@ import RaftLogToolSupport
 
 /// Formats a finding and its evidence as text or JSON.
 struct FindingReport {
-  private let finding: Finding
+  let finding: Finding
   private let preventsOpen: Bool
   private var facts: [EvidenceField]
 
@@ -18,16 +18,12 @@ struct FindingReport {
       let active = evidence.segments.last?.record, active.uid == synced.segment,
       active.fileName == finding.file
     {
-      facts.append(
-        EvidenceField(
-          name: "syncedThrough", value: "\(synced.last.index)",
-          explanation: "the watermark file records a sync through entry \(synced.last.index)"))
+      let explanation = "the watermark file records a sync through entry \(synced.last.index)"
+      facts.append(EvidenceField("syncedThrough", synced.last.index, explanation))
     }
   }
 
-  func json(format: String) -> JSONWriter {
-    var json = JSONWriter(format: format)
-    json.field("type", "finding")
+  func write(to json: inout JSONWriter) {
     json.field("row", finding.verdict.rawValue)
     json.field("title", finding.verdict.title)
     json.field("severity", ExitStatus(finding.severity).label)
@@ -35,8 +31,7 @@ struct FindingReport {
     json.field("file", finding.file)
     // A finding about the entire file is reported at offset 0.
     json.field("offset", finding.offset ?? 0)
-    json.field("firstIndex", finding.firstIndex)
-    json.field("lastIndex", finding.lastIndex)
+    json.indices(finding.firstIndex, finding.lastIndex)
     json.field("detail", finding.detail)
     json.field("action", finding.action)
     if let failure = finding.failure {
@@ -51,7 +46,6 @@ struct FindingReport {
       json.field("kind", finding.evidence.kind)
       for fact in facts { json.field(fact.name, fact.value) }
     }
-    return json
   }
 
   /// Returns the text report: the verdict, location, evidence, severity and recovery action.
@@ -60,7 +54,7 @@ struct FindingReport {
     let tone: TextStyle = finding.severity >= .corrupt ? .bad : .warning
     var lines = [terminal.styled("[\(verdict.rawValue)] \(verdict.title)", tone)]
     func add(_ name: String, _ text: String, bullet: String = "") {
-      lines += Self.wrapped(name, text, bullet: bullet, width: terminal.width)
+      lines += terminal.labeled("  " + name.padded(10) + bullet, text)
     }
     add("file", TextFormat.escaped(finding.file) + offsetSuffix)
     add("affects", affectedData)
@@ -86,18 +80,6 @@ struct FindingReport {
     switch finding.evidence {
     case .manifest, .votes: finding.verdict == .unsupported
     default: !finding.detail.isEmpty
-    }
-  }
-
-  /// Formats a labeled field, wrapping the text with a hanging indent.
-  private static func wrapped(_ name: String, _ text: String, bullet: String, width: Int)
-    -> [String]
-  {
-    let indent = 12
-    return TextFormat.wrapped(text, width: width - indent - bullet.count).enumerated().map {
-      i, row in
-      "  " + (i == 0 ? name : "").padded(indent - 2) + (i == 0 ? bullet : "").padded(bullet.count)
-        + row
     }
   }
 

@@ -5,6 +5,7 @@ import RaftLogToolSupport
 
 /// The `walinspect follow` command, which tails a log that another process is writing.
 struct Follow: InspectCommand {
+  static let format = "walinspect.follow/1"
   static let configuration = CommandConfiguration(
     abstract: "Prints entries as they are appended, until interrupted.",
     discussion: """
@@ -23,7 +24,7 @@ struct Follow: InspectCommand {
     if from == 0 { throw ValidationError("--from must be at least 1.") }
   }
 
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func inspect(_ report: Report) throws -> ExitStatus {
     let inspection = try Inspection(options.path)
     let view = try inspection.view()
     if let from, from < view.firstIndex {
@@ -39,26 +40,24 @@ struct Follow: InspectCommand {
       inspection.directory, from: from ?? view.lastIndex + 1, last: view.lastIndex,
       onWarning: Output.printDiagnostic)
     try stream.run(
-      afterPoll: { try output.flush() },
+      afterPoll: { try report.flush() },
       onEntries: { entries in
-        for entry in entries { try print(entry, to: &output) }
+        for entry in entries { try print(entry, to: report) }
         return true
       })
     return .clean
   }
 
-  private func print(_ entry: Entry, to output: inout Output) throws {
+  private func print(_ entry: Entry, to report: Report) throws {
     guard let decoded = keys.apply(to: DecodedPayload(entry.payload, kind: entry.kind)) else {
       return
     }
-    if options.json {
-      var json = JSONWriter(format: "walinspect.follow/1", entry: entry)
+    try report.add { json in
+      json.fields(of: entry)
       decoded.write(to: &json)
-      try output.line(json)
-    } else {
-      try output.line(
-        "\(entry.index) term \(entry.term) \(entry.kind) \(Hex.string(entry.checksum))"
-          + (decoded.text() ?? " \"\(TextFormat.escaped(entry.payload))\""))
+    } text: {
+      let line = "\(entry.index) term \(entry.term) \(entry.kind) \(Hex.string(entry.checksum))"
+      return [line + (decoded.text() ?? " \"\(TextFormat.escaped(entry.payload))\"")]
     }
   }
 }

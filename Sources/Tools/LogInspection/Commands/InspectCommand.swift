@@ -27,28 +27,14 @@ struct CommonOptions: ParsableArguments {
   }
 }
 
-/// A subcommand that writes to standard output and returns an exit status.
+/// A subcommand that reports on one log and returns an exit status.
 protocol InspectCommand: ParsableCommand {
-  func inspect(_ output: inout Output) throws -> ExitStatus
+  /// The name and version of the schema of the command's JSON output.
+  static var format: String { get }
+  var options: CommonOptions { get }
+  func inspect(_ report: Report) throws -> ExitStatus
 }
 
 extension InspectCommand {
-  func run() throws {
-    var output = Output.standard
-    let status: ExitStatus
-    do {
-      status = try inspect(&output)
-      try output.flush()
-    } catch let error as OutputError where error.isBrokenPipe {
-      Program.terminateOnBrokenPipe()
-    } catch {
-      let failure = CommandFailure(error)
-      // Flush the output that the command produced before it failed. Ignore an error from the
-      // flush, so that it does not mask the original failure.
-      try? output.flush()
-      Output.printDiagnostic(failure.message)
-      throw ExitCode(failure.status)
-    }
-    if status != .clean { throw ExitCode(status) }
-  }
+  func run() throws { try Report.run(format: Self.format, isJSON: options.json, inspect) }
 }

@@ -5,6 +5,7 @@ import RaftLogToolSupport
 
 /// The `walinspect ls` command.
 struct List: InspectCommand {
+  static let format = "walinspect.ls/1"
   static let configuration = CommandConfiguration(
     commandName: "ls",
     abstract: "Lists the files of a log, with a usage bar for each segment.",
@@ -23,63 +24,57 @@ struct List: InspectCommand {
   @Flag(help: "Check every byte, including the contents of sealed segments.")
   var deep = false
 
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func inspect(_ report: Report) throws -> ExitStatus {
     if let archive = try ArchiveInspection(options) {
-      try archive.list(format: Self.format, to: &output)
+      try archive.list(to: report)
       return .clean
     }
     let inspection = try Inspection(options.path, depth: deep ? .full : .batchIndexes)
     let segments = try inspection.effective.summaries()
     let files = try inspection.auxiliaryFiles()
     inspection.warnIfReconstructed()
-    if options.json {
-      for segment in segments { try output.line(Self.json(segment)) }
-      for file in files { try output.line(Self.json(file)) }
-    } else {
-      try FileTable(segments, files, on: .output).print(to: &output)
-      try Self.printScanCoverage(inspection.effective.unscannedSegmentCount, to: &output)
+    let table = FileTable(segments, files, on: .output)
+    try report.addText(table.headingLines)
+    for segment in segments {
+      try report.add("segment", fields: segment.write) { table.lines(for: segment) }
     }
+    for file in files {
+      try report.add(file.kind.rawValue, fields: file.write) { table.lines(for: file) }
+    }
+    try report.addText(table.legend + Self.scanCoverage(inspection.effective.unscannedSegmentCount))
     return .clean
   }
 
-  /// Prints the number of segments that were not fully checked, if there are any.
-  private static func printScanCoverage(_ unread: Int, to output: inout Output) throws {
-    guard unread > 0 else { return }
-    let terminal = Terminal.output
+  /// Reports the number of segments that were not fully checked, if there are any.
+  private static func scanCoverage(_ unread: Int) -> [String] {
+    guard unread > 0 else { return [] }
     let text =
       TextFormat.count(unread, "segment", "segments")
       + " checked by header and footer only; use --deep for a full check"
-    for line in TextFormat.wrapped(text, width: terminal.width) {
-      try output.line(terminal.styled(line, .faint))
-    }
+    return Terminal.output.labeled("", text, style: .faint)
   }
+}
 
-  private static let format = "walinspect.ls/1"
-
-  private static func json(_ segment: SegmentSummary) -> JSONWriter {
-    var json = JSONWriter(format: format)
-    json.field("type", "segment")
-    json.field("file", segment.name)
-    json.field("state", segment.state.rawValue)
-    json.field("firstIndex", segment.firstIndex)
-    json.field("lastIndex", segment.lastIndex)
-    json.field("batches", segment.batchCount)
-    json.field("bytes", segment.fileBytes)
-    json.field("isScanned", segment.isScanned)
-    json.objects("extents", segment.extentMap.extents) { json, extent in
-      json.field("kind", extent.kind.name)
+extension SegmentSummary {
+  fileprivate func write(to json: inout JSONWriter) {
+    json.field("file", name)
+    json.field("state", state.rawValue)
+    json.indices(firstIndex, lastIndex)
+    json.field("batches", batchCount)
+    json.field("bytes", fileBytes)
+    json.field("isScanned", isScanned)
+    json.objects("extents", extentMap.extents) { json, extent in
+      json.field("kind", extent.kind.rawValue)
       json.field("bytes", extent.bytes)
     }
-    return json
   }
+}
 
-  private static func json(_ file: AuxiliaryFile) -> JSONWriter {
-    var json = JSONWriter(format: format)
-    json.field("type", file.kind.rawValue)
-    json.field("file", file.name)
-    json.field("bytes", file.bytes)
-    json.field("note", file.note)
-    return json
+extension AuxiliaryFile {
+  fileprivate func write(to json: inout JSONWriter) {
+    json.field("file", name)
+    json.field("bytes", bytes)
+    json.field("note", note)
   }
 }
 
@@ -91,9 +86,9 @@ struct List: InspectCommand {
 /// below.
 private struct FileTable {
   private let terminal: Terminal
-  private let segments: [SegmentSummary]
-  private let files: [AuxiliaryFile]
-  private let rows: [[String]]
+  private let extentKinds: Set<ExtentKind>
+  /// The size of the segment with the longest bar.
+  private let largestBytes: Int
   private let widths: [Int]
   /// The number of table columns that fit, or 0 to use the stacked layout.
   private let columnCount: Int
@@ -115,19 +110,18 @@ private struct FileTable {
 
   init(_ segments: [SegmentSummary], _ files: [AuxiliaryFile], on terminal: Terminal) {
     self.terminal = terminal
-    self.segments = segments
-    self.files = files
-    let rows = segments.map(Self.row)
+    extentKinds = Set(segments.flatMap { $0.extentMap.extents.map(\.kind) })
+    largestBytes = segments.map(\.extentMap.bytes).max() ?? 0
+    let rows = [Self.heading] + segments.map(Self.row)
     let names = files.map { TextFormat.escaped($0.name).displayWidth }.filter {
       $0 <= Self.nameWidthMax
     }
     let sizes = files.map { TextFormat.bytes($0.bytes).count }
     let widths = (0..<Self.heading.count).map { column in
       let others = column == 0 ? names : column == 1 ? sizes : []
-      let cells = ([Self.heading] + rows).map { $0[column].displayWidth }
+      let cells = rows.map { $0[column].displayWidth }
       return (cells + others).max() ?? 0
     }
-    self.rows = rows
     self.widths = widths
     let fitting = [Self.heading.count, Self.columnsMin].first {
       Self.tableWidth(widths, $0) <= terminal.width
@@ -150,47 +144,33 @@ private struct FileTable {
     ]
   }
 
-  func print(to output: inout Output) throws {
-    let inlineWidth =
-      columnCount == 0 ? 0 : terminal.width - Self.tableWidth(widths, columnCount) - 3
-    let isBarInline = inlineWidth >= Self.barWidthMin
-    let barWidthMax = isBarInline ? inlineWidth : terminal.width - 3
-    let largest = segments.map(\.extentMap.bytes).max() ?? 0
-    if columnCount > 0 {
-      let heading = (0..<columnCount).map { cell(Self.heading, $0) }
-      let line = heading.joined(separator: "  ").withoutTrailingSpaces
-      try output.line(terminal.styled(line, .heading))
-    }
-    for (row, segment) in zip(rows, segments) {
-      let width = Self.barWidth(segment.extentMap.bytes, of: largest, widthMax: barWidthMax)
-      let bar = terminal.bar(segment.extentMap.cells(width))
-      if columnCount == 0 {
-        try printStacked(row[0], Self.describe(segment), Self.tone(segment.state), to: &output)
-      } else {
-        let text = text(row, Self.tone(segment.state))
-        try output.line(isBarInline ? text + "  " + bar : text.withoutTrailingSpaces)
-      }
-      if !isBarInline, !bar.isEmpty { try output.line("  " + bar) }
-    }
-    for file in files { try print(file, to: &output) }
-    let kinds = Set(segments.flatMap { $0.extentMap.extents.map(\.kind) })
-    if !kinds.isEmpty {
-      try output.line()
-      try output.line(terminal.legend(kinds))
-    }
+  var headingLines: [String] {
+    guard columnCount > 0 else { return [] }
+    return [terminal.styled(text(Self.heading, .plain).withoutTrailingSpaces, .heading)]
   }
+
+  var legend: [String] { extentKinds.isEmpty ? [] : ["", terminal.legend(extentKinds)] }
 
   // MARK: Segments
 
-  private func cell(_ row: [String], _ column: Int) -> String {
-    Self.numeric[column]
-      ? row[column].leftPadded(widths[column]) : row[column].padded(widths[column])
+  func lines(for segment: SegmentSummary) -> [String] {
+    let (row, tone) = (Self.row(segment), Self.tone(segment.state))
+    let inlineWidth = terminal.width - Self.tableWidth(widths, columnCount) - 3
+    if columnCount > 0, inlineWidth >= Self.barWidthMin {
+      return [text(row, tone) + "  " + bar(segment.extentMap, widthMax: inlineWidth)]
+    }
+    let lines =
+      columnCount == 0
+      ? stacked(row[0], Self.describe(segment), tone) : [text(row, tone).withoutTrailingSpaces]
+    let bar = bar(segment.extentMap, widthMax: terminal.width - 3)
+    return bar.isEmpty ? lines : lines + ["  " + bar]
   }
 
   /// Formats a row and colors its state column.
   private func text(_ row: [String], _ tone: TextStyle) -> String {
     (0..<columnCount).map { column in
-      let text = cell(row, column)
+      let (cell, width) = (row[column], widths[column])
+      let text = Self.numeric[column] ? cell.leftPadded(width) : cell.padded(width)
       return column == Self.stateColumn ? terminal.styled(text, tone) : text
     }.joined(separator: "  ")
   }
@@ -202,39 +182,30 @@ private struct FileTable {
       + entries + batches
   }
 
-  /// Scales a file size to a bar width. A nonempty file gets at least one cell.
-  private static func barWidth(_ bytes: Int, of largest: Int, widthMax: Int) -> Int {
-    guard bytes > 0, largest > 0 else { return 0 }
-    return max(1, Int((Double(bytes) / Double(largest) * Double(widthMax)).rounded()))
+  /// Draws a bar in proportion to the file size. A nonempty file gets at least one cell.
+  private func bar(_ map: ExtentMap, widthMax: Int) -> String {
+    guard map.bytes > 0 else { return "" }
+    let width = Double(map.bytes) / Double(largestBytes) * Double(widthMax)
+    return terminal.bar(map.cells(max(1, Int(width.rounded()))))
   }
 
   // MARK: Other files
 
-  private func print(_ file: AuxiliaryFile, to output: inout Output) throws {
+  func lines(for file: AuxiliaryFile) -> [String] {
     let name = TextFormat.escaped(file.name)
     let bytes = TextFormat.bytes(file.bytes)
     let note = file.note.isEmpty ? "" : ", " + TextFormat.escaped(file.note)
     let details = file.kind.rawValue + note
     let prefix = name.padded(widths[0]) + "  " + bytes.leftPadded(widths[1]) + "  "
-    let noteWidth = terminal.width - prefix.displayWidth
-    guard columnCount > 0, noteWidth >= Self.noteWidthMin else {
-      try printStacked(name, "\(bytes), \(details)", Self.tone(file.kind), to: &output)
-      return
+    guard columnCount > 0, terminal.width - prefix.displayWidth >= Self.noteWidthMin else {
+      return stacked(name, "\(bytes), \(details)", Self.tone(file.kind))
     }
-    for (i, line) in TextFormat.wrapped(details, width: noteWidth).enumerated() {
-      let margin = i == 0 ? prefix : String(repeating: " ", count: prefix.displayWidth)
-      try output.line(margin + terminal.styled(line, Self.tone(file.kind)))
-    }
+    return terminal.labeled(prefix, details, style: Self.tone(file.kind))
   }
 
-  /// Prints the file name on its own line, followed by indented details.
-  private func printStacked(
-    _ name: String, _ details: String, _ tone: TextStyle, to output: inout Output
-  ) throws {
-    try output.line(name)
-    for line in TextFormat.wrapped(details, width: terminal.width - 2) {
-      try output.line("  " + terminal.styled(line, tone))
-    }
+  /// Returns the file name on its own line, followed by indented details.
+  private func stacked(_ name: String, _ details: String, _ tone: TextStyle) -> [String] {
+    [name] + terminal.labeled("  ", details, style: tone)
   }
 
   private static func tone(_ state: SegmentSummary.State) -> TextStyle {

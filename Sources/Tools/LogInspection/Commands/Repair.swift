@@ -11,6 +11,7 @@ import RaftNode
 /// The log is modified only with `--apply` and only while the directory lock is held. Entries are
 /// discarded only if `--accept-loss` covers them.
 struct Repair: InspectCommand {
+  static let format = "walinspect.repair/1"
   static let configuration = CommandConfiguration(
     abstract: "Prints a repair plan for a log, and executes it with --apply.",
     discussion: """
@@ -40,9 +41,9 @@ struct Repair: InspectCommand {
   var acceptLoss: [AcceptedLoss] = []
 
   @Option(help: "Whether to keep the entries before or after the damage.")
-  var keep = KeepArgument.before
+  var keep = RepairPlan.Keep.before
 
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func inspect(_ report: Report) throws -> ExitStatus {
     // Inspect before locking. Locking creates a file, and the path may not be a log directory.
     let inspection = try Inspection(options.path, depth: .full, label: "reading")
     guard !inspection.isDetached else {
@@ -55,7 +56,7 @@ struct Repair: InspectCommand {
         Output.printDiagnostic(
           "\(options.path): a writer has the log open; stop it before repairing")
       }
-      try printPlan(try plan(inspection), to: &output)
+      try printPlan(try plan(inspection), to: report)
       return .clean
     }
     // If the log cannot be repaired, fail now, before the lock file is created.
@@ -65,16 +66,14 @@ struct Repair: InspectCommand {
     // Scan again, because the log may have changed before the lock was acquired.
     let evidence = try collectEvidence(inspection.directory)
     let plan = try plan(Diagnosis(evidence), in: inspection.directory)
-    try printPlan(plan, to: &output)
-    try output.flush()
+    try printPlan(plan, to: report)
+    try report.flush()
     guard plan.isAccepted else { throw Self.lossNotAccepted(plan, path: options.path) }
     if plan.isNoOp { return .clean }
     try execute(plan, in: inspection.directory)
     let isVoteLost = Diagnosis(evidence).findings.contains { $0.verdict == .voteLost }
-    return try verify(inspection.directory, isVoteLost: isVoteLost, to: &output)
+    return try verify(inspection.directory, isVoteLost: isVoteLost, to: report)
   }
-
-  private static let format = "walinspect.repair/1"
 
   // MARK: Planning
 
@@ -87,7 +86,7 @@ struct Repair: InspectCommand {
   ) throws -> RepairPlan {
     var generator = SystemRandomNumberGenerator()
     return try RepairPlan.make(
-      for: diagnosis, in: directory, accepting: acceptLoss.map(\.loss), keep: keep.side,
+      for: diagnosis, in: directory, accepting: acceptLoss.map(\.loss), keep: keep,
       using: &generator)
   }
 
@@ -133,64 +132,50 @@ struct Repair: InspectCommand {
         + "this repair: \(step.advice)" + (step.command.map { " (`\($0)`)" } ?? ""))
   }
 
-  private func printPlan(_ plan: RepairPlan, to output: inout Output) throws {
-    if options.json {
-      try output.line(json(plan))
-      return
+  private func printPlan(_ plan: RepairPlan, to report: Report) throws {
+    try report.add("plan") { json in
+      json.field("path", options.path)
+      json.field("isEmpty", plan.isNoOp)
+      json.field("isAccepted", plan.isAccepted)
+      json.strings("reasons", plan.reasons)
+      json.strings("notes", plan.notes)
+      json.objects("losses", plan.losses) { $0.indices($1.first, $1.last) }
+      json.objects("choices", plan.choices) { json, choice in
+        json.field("keep", choice.keep.rawValue)
+        json.objects("losses", choice.losses) { $0.indices($1.first, $1.last) }
+      }
+      json.objects("steps", plan.steps) { json, step in
+        json.field("step", step.operationName)
+        json.field("description", step.summary)
+      }
+    } text: {
+      plan.isNoOp ? ["nothing to repair"] : text(plan)
     }
-    if plan.isNoOp {
-      try output.line("nothing to repair")
-      return
-    }
-    for reason in plan.reasons { try output.line("reason: " + TextFormat.escaped(reason)) }
-    for loss in plan.losses {
-      try output.line(Terminal.output.styled("data loss: \(loss)", .bad))
-    }
-    for note in plan.notes { try output.line("note: " + TextFormat.escaped(note)) }
+  }
+
+  private func text(_ plan: RepairPlan) -> [String] {
+    var lines = plan.reasons.map { "reason: " + TextFormat.escaped($0) }
+    lines += plan.losses.map { Terminal.output.styled("data loss: \($0)", .bad) }
+    lines += plan.notes.map { "note: " + TextFormat.escaped($0) }
     if !plan.choices.isEmpty {
       let choices = plan.choices.map {
         "--keep \($0.keep.rawValue) discards \(Self.describe($0.losses))"
       }
-      try output.line("options: " + choices.joined(separator: "; "))
+      lines.append("options: " + choices.joined(separator: "; "))
     }
     for (i, step) in plan.steps.enumerated() {
-      try output.line("\(i + 1)".leftPadded(4) + ". " + TextFormat.escaped(step.summary))
+      lines.append("\(i + 1)".leftPadded(4) + ". " + TextFormat.escaped(step.summary))
     }
     if !plan.isAccepted {
-      try output.line("to accept this data loss, rerun with \(Self.acceptLossArguments(plan))")
+      lines.append("to accept this data loss, rerun with \(Self.acceptLossArguments(plan))")
     } else if !apply {
-      try output.line("nothing was changed; rerun with --apply to execute this plan")
+      lines.append("nothing was changed; rerun with --apply to execute this plan")
     }
+    return lines
   }
 
   private static func describe(_ losses: [Loss]) -> String {
     losses.isEmpty ? "nothing" : losses.map(\.description).joined(separator: ", ")
-  }
-
-  private func json(_ plan: RepairPlan) -> JSONWriter {
-    var json = JSONWriter(format: Self.format)
-    json.field("type", "plan")
-    json.field("path", options.path)
-    json.field("isEmpty", plan.isNoOp)
-    json.field("isAccepted", plan.isAccepted)
-    json.strings("reasons", plan.reasons)
-    json.strings("notes", plan.notes)
-    json.objects("losses", plan.losses) { Self.write($1, to: &$0) }
-    json.objects("choices", plan.choices) { json, choice in
-      json.field("keep", choice.keep.rawValue)
-      json.objects("losses", choice.losses) { Self.write($1, to: &$0) }
-    }
-    json.objects("steps", plan.steps) { json, step in
-      json.field("step", step.operationName)
-      json.field("description", step.summary)
-    }
-    return json
-  }
-
-  /// Writes the bounds of `loss`. `lastIndex` is null for an open-ended loss.
-  private static func write(_ loss: Loss, to json: inout JSONWriter) {
-    json.field("firstIndex", loss.first)
-    json.field("lastIndex", loss.last)
   }
 
   // MARK: Execution
@@ -213,7 +198,7 @@ struct Repair: InspectCommand {
 
   /// Verifies the repaired log, prints the result and returns the exit status.
   private func verify(
-    _ directory: any StorageDirectory, isVoteLost: Bool, to output: inout Output
+    _ directory: any StorageDirectory, isVoteLost: Bool, to report: Report
   ) throws -> ExitStatus {
     let diagnosis = Diagnosis(try collectEvidence(directory))
     let isNode = diagnosis.evidence.belongsToNode
@@ -221,27 +206,22 @@ struct Repair: InspectCommand {
       isNode || diagnosis.evidence.hasSnapshot ? Self.refusal(of: directory, isNode: isNode) : nil
     let status = max(
       ExitStatus(diagnosis.severity), refusal.map { ExitStatus(refusal: $0) } ?? .clean)
-    if options.json {
-      var json = JSONWriter(format: Self.format)
-      json.field("type", "result")
+    try report.add("result") { json in
       json.field("isApplied", true)
       json.field("path", options.path)
       json.field("verdict", status.label)
       json.field("findings", diagnosis.findings.count)
       json.field("opens", refusal == nil && diagnosis.blockingFindings.isEmpty)
-      try output.line(json)
-    } else {
-      for finding in diagnosis.findings { try output.line(TextFormat.escaped("\(finding)")) }
-      try output.line("repair applied; verdict: \(status.label)")
-      if status == .recoverable {
-        try output.line("the next open finishes the repair; no action is needed")
-      }
+    } text: {
+      diagnosis.findings.map { TextFormat.escaped("\($0)") }
+        + ["repair applied; verdict: \(status.label)"]
+        + (status == .recoverable ? ["the next open finishes the repair; no action is needed"] : [])
     }
     if let refusal {
       let outcome = isNode ? "the node still refuses to start" : "the log still refuses to open"
       throw CommandFailure(status, "\(outcome): \(refusal)")
     }
-    if isVoteLost { try reportLostVote(diagnosis, to: &output) }
+    if isVoteLost { try report.addText(Self.lostVoteNotice(diagnosis)) }
     // Exit with success if only recoverable findings or a lost vote remain. The next recovery
     // resolves recoverable findings, and no repair can restore a vote.
     let remaining = diagnosis.findings.filter { $0.verdict != .voteLost }.map(\.severity).max()
@@ -263,28 +243,13 @@ struct Repair: InspectCommand {
   }
 
   /// Tells the operator that the repair did not restore the lost vote.
-  private func reportLostVote(_ diagnosis: Diagnosis, to output: inout Output) throws {
-    let isStillLost = diagnosis.findings.contains { $0.verdict == .voteLost }
-    guard !options.json else { return }
-    guard !isStillLost else {
-      try output.line("the vote is still lost; the next open will continue without it")
-      return
+  private static func lostVoteNotice(_ diagnosis: Diagnosis) -> [String] {
+    if diagnosis.findings.contains(where: { $0.verdict == .voteLost }) {
+      return ["the vote is still lost; the next open will continue without it"]
     }
-    let votes = diagnosis.evidence.votes.compactMap(\.file)
-    guard let vote = votes.max(by: { $0.generation < $1.generation }) else { return }
-    try output.line(
-      "the lost vote cannot be restored; the log continues in term \(vote.state.term) with no vote")
+    guard let term = diagnosis.evidence.newestVote?.state.term else { return [] }
+    return ["the lost vote cannot be restored; the log continues in term \(term) with no vote"]
   }
 }
 
-/// The value of `--keep`.
-enum KeepArgument: String, ExpressibleByArgument, CaseIterable {
-  case before, after
-
-  var side: RepairPlan.Keep {
-    switch self {
-    case .before: .before
-    case .after: .after
-    }
-  }
-}
+extension RepairPlan.Keep: ExpressibleByArgument {}

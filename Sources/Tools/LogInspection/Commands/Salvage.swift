@@ -17,6 +17,7 @@ import SystemPackage
 ///
 /// Every exported entry has passed its checksum, and every range known to be missing is reported.
 struct Salvage: InspectCommand {
+  static let format = "walinspect.salvage/1"
   static let configuration = CommandConfiguration(
     abstract: "Exports all readable entries, skipping damage, and reports the gaps.",
     discussion: """
@@ -44,7 +45,7 @@ struct Salvage: InspectCommand {
     }
   }
 
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func inspect(_ report: Report) throws -> ExitStatus {
     let original = try Inspection(options.path)
     let inspection = try original.requireReadable()
     let target = try Self.openOutput(to)
@@ -190,7 +191,7 @@ struct Salvage: InspectCommand {
 
   private func print(_ entry: Entry, to output: inout Output) throws {
     if options.json {
-      try output.line(JSONWriter(format: "walinspect.salvage/1", entry: entry))
+      try output.line(JSONWriter(format: Self.format, entry: entry))
     } else {
       try output.line(entry.payload)
     }

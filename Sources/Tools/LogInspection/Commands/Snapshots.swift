@@ -7,6 +7,7 @@ import SystemPackage
 
 /// The `walinspect snapshots` command.
 struct Snapshots: InspectCommand {
+  static let format = "walinspect.snapshots/1"
   static let configuration = CommandConfiguration(
     abstract: "Summarizes the snapshots in a data directory, newest first.",
     discussion: """
@@ -16,9 +17,7 @@ struct Snapshots: InspectCommand {
 
   @OptionGroup var options: CommonOptions
 
-  private static let format = "walinspect.snapshots/1"
-
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func inspect(_ report: Report) throws -> ExitStatus {
     do throws(StorageError) {
       _ = try CommandEnvironment.directory(options.path)
     } catch {
@@ -30,7 +29,7 @@ struct Snapshots: InspectCommand {
     }
     let inspection = try Inspection(options.path)
     let checks = inspection.snapshots(isDeep: true)
-    if checks.isEmpty, !options.json { try output.line("no snapshots") }
+    if checks.isEmpty { try report.addText(["no snapshots"]) }
     for (i, check) in checks.enumerated() {
       var summary: SnapshotSummary?
       var fault = check.finding?.detail
@@ -41,32 +40,24 @@ struct Snapshots: InspectCommand {
       } catch let error as FormatError {
         fault = error.message
       }
-      if options.json {
-        try output.line(json(check, summary, fault))
-      } else {
-        if i > 0 { try output.line() }
-        try print(check, summary, fault, to: &output)
+      if i > 0 { try report.addText([""]) }
+      try report.add { json in
+        json.field("file", check.name.description)
+        json.field("index", check.name.index)
+        json.field("term", check.name.term)
+        json.field("bytes", check.bytes)
+        json.field("error", fault)
+        summary?.write(to: &json)
+      } text: {
+        text(check, summary, fault)
       }
     }
     return .clean
   }
 
-  private func json(_ check: SnapshotCheck, _ summary: SnapshotSummary?, _ fault: String?)
-    -> JSONWriter
+  private func text(_ check: SnapshotCheck, _ summary: SnapshotSummary?, _ fault: String?)
+    -> [String]
   {
-    var json = JSONWriter(format: Self.format)
-    json.field("file", check.name.description)
-    json.field("index", check.name.index)
-    json.field("term", check.name.term)
-    json.field("bytes", check.bytes)
-    json.field("error", fault)
-    summary?.write(to: &json)
-    return json
-  }
-
-  private func print(
-    _ check: SnapshotCheck, _ summary: SnapshotSummary?, _ fault: String?, to output: inout Output
-  ) throws {
     let terminal = Terminal.output
     var fields = [
       ("position", ["entry \(check.name.index), term \(check.name.term)"]),
@@ -74,11 +65,9 @@ struct Snapshots: InspectCommand {
     ]
     if let summary { fields += summary.fields }
     if let fault { fields.append(("unusable", [terminal.styled(TextFormat.escaped(fault), .bad)])) }
-    try output.line(terminal.styled(check.name.description, .heading))
-    for (name, lines) in fields {
-      for (i, line) in lines.enumerated() {
-        try output.line("  " + (i == 0 ? name : "").padded(10) + line)
-      }
+    let rows = fields.flatMap { name, lines in
+      lines.enumerated().map { i, line in "  " + (i == 0 ? name : "").padded(10) + line }
     }
+    return [terminal.styled(check.name.description, .heading)] + rows
   }
 }

@@ -5,6 +5,7 @@ import RaftLogToolSupport
 
 /// The `walinspect stat` command.
 struct Stat: InspectCommand {
+  static let format = "walinspect.stat/1"
   static let configuration = CommandConfiguration(
     abstract: "Summarizes a log's identity, entries, terms, disk usage and health.",
     discussion: """
@@ -17,24 +18,11 @@ struct Stat: InspectCommand {
   @Flag(help: "Check every byte, including the contents of sealed segments.")
   var deep = false
 
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func inspect(_ report: Report) throws -> ExitStatus {
     let assessment = try Assessment(options.path, depth: deep ? .full : .batchIndexes)
     let summary = try LogSummary(assessment)
     assessment.inspection.warnIfReconstructed()
-    if options.json {
-      try output.line(summary.json)
-    } else {
-      let indent = (summary.lines.map(\.name.count).max() ?? 0) + 2
-      let terminal = Terminal.output
-      for line in summary.lines {
-        let rows = TextFormat.wrapped(line.value, width: terminal.width - indent)
-        for (i, row) in rows.enumerated() {
-          let name = (i == 0 ? line.name : "").padded(indent)
-          try output.line(terminal.styled(name, .heading) + terminal.styled(row, line.tone))
-        }
-      }
-      try summary.printUsageBar(to: &output, on: terminal)
-    }
+    try report.add(fields: summary.write) { summary.text(on: .output) }
     return .clean
   }
 }
@@ -60,21 +48,19 @@ private struct LogSummary {
     log = inspection.effective
     segments = try log.summaries()
     let files = try inspection.auxiliaryFiles()
-    terms = TermSpan.spans(of: segments, from: log.manifest)
+    terms = TermSpan.spans(of: segments, from: log.firstIndex)
+    lastIndex = segments.last?.lastIndex ?? 0
     var extentMap = ExtentMap()
     for segment in segments { extentMap.append(segment.extentMap) }
-    for file in files where file.kind == .preallocated { extentMap.append(.free, file.bytes) }
-    self.extentMap = extentMap
-    lastIndex = segments.last?.lastIndex ?? 0
-    var segmentExtents = ExtentMap()
-    for segment in segments { segmentExtents.append(segment.extentMap) }
     var bytes = ExtentKind.allCases.filter { $0 != .missing }.map {
-      ($0.name, segmentExtents.bytes(of: $0))
+      ($0.rawValue, extentMap.bytes(of: $0))
     }
     for kind in AuxiliaryFile.Kind.allCases {
       bytes.append((kind.rawValue, files.reduce(0) { $0 + ($1.kind == kind ? $1.bytes : 0) }))
     }
     self.diskUsage = bytes
+    for file in files where file.kind == .preallocated { extentMap.append(.free, file.bytes) }
+    self.extentMap = extentMap
   }
 
   /// Whether a manifest is available. It may have been read from disk or synthesized from segment
@@ -82,12 +68,8 @@ private struct LogSummary {
   private var hasManifest: Bool { log.manifest != nil }
   /// Whether the log was reconstructed from segment headers.
   private var isReconstructed: Bool { inspection.manifest == nil && hasManifest }
-  private var firstIndex: LogIndex { log.manifest?.firstIndex ?? 1 }
+  private var firstIndex: LogIndex { log.firstIndex }
   private var entryCount: LogIndex { lastIndex < firstIndex ? 0 : lastIndex - firstIndex + 1 }
-
-  private var vote: VoteFile? {
-    inspection.evidence.votes.compactMap(\.file).max { $0.generation < $1.generation }
-  }
 
   /// Whether the log was closed cleanly, or `nil` if a writer has it open or the manifest is lost.
   private var isClosed: Bool? { inspection.isLive ? nil : inspection.manifest?.isClosed }
@@ -103,8 +85,7 @@ private struct LogSummary {
 
   // MARK: JSON output
 
-  var json: JSONWriter {
-    var json = JSONWriter(format: "walinspect.stat/1")
+  func write(to json: inout JSONWriter) {
     json.field("path", inspection.path)
     json.field("isDetachedSegment", inspection.isDetached)
     json.field(
@@ -112,14 +93,9 @@ private struct LogSummary {
     json.field("group", log.manifest?.group.description)
     json.field(
       "incarnation", inspection.isDetached ? nil : inspection.manifest?.incarnation.description)
-    json.field("firstIndex", hasManifest ? firstIndex : nil)
-    json.field("lastIndex", hasManifest ? lastIndex : nil)
+    json.indices(hasManifest ? firstIndex : nil, hasManifest ? lastIndex : nil)
     json.field("entries", hasManifest ? entryCount : nil)
-    json.objects("terms", terms) { json, span in
-      json.field("firstIndex", span.firstIndex)
-      json.field("lastIndex", span.lastIndex)
-      json.field("term", span.term)
-    }
+    json.objects("terms", terms) { $1.write(to: &$0) }
     addDirectoryFields(&json)
     json.field("segments", segments.count)
     json.object("segmentStates") { json in
@@ -129,11 +105,10 @@ private struct LogSummary {
       for (name, count) in diskUsage { json.field(name, count) }
     }
     json.field("isLive", inspection.isLive)
-    json.field("checked", log.unscannedSegmentCount == 0 ? "everything" : "footers")
+    json.field("checked", isFullyChecked ? "everything" : "footers")
     json.field("segmentsNotRead", log.unscannedSegmentCount)
     json.field("verdict", assessment.status.label)
     json.field("findings", assessment.findings.count)
-    return json
   }
 
   /// Adds the boot history, hard state and manifest status to `json`. Adds nothing if a single
@@ -145,7 +120,7 @@ private struct LogSummary {
       json.field("counter", boot.counter)
       json.field("random", Hex.string(boot.random))
     }
-    if let vote {
+    if let vote = inspection.evidence.newestVote {
       json.object("hardState") { json in
         json.field("term", vote.state.term)
         json.field("vote", vote.state.vote)
@@ -165,13 +140,21 @@ private struct LogSummary {
 
   // MARK: Text output
 
-  struct Line {
+  func text(on terminal: Terminal) -> [String] {
+    let lines = lines
+    let indent = (lines.map(\.name.count).max() ?? 0) + 2
+    return lines.flatMap {
+      terminal.labeled($0.name.padded(indent), $0.value, style: $0.tone, labelStyle: .heading)
+    } + usageBar(on: terminal)
+  }
+
+  private struct Line {
     var name: String
     var value: String
     var tone = TextStyle.plain
   }
 
-  var lines: [Line] {
+  private var lines: [Line] {
     let group = log.manifest?.group.description
     var lines = [
       Line(
@@ -223,7 +206,9 @@ private struct LogSummary {
   }
 
   private var hardStateLine: String {
-    guard let vote else { return "unknown (no readable vote file)" }
+    guard let vote = inspection.evidence.newestVote else {
+      return "unknown (no readable vote file)"
+    }
     let votedFor = vote.state.vote.map { "voted for \($0)" } ?? "no vote"
     return "term \(vote.state.term), \(votedFor), generation \(vote.generation)"
       + (vote.lossRecord == nil ? "" : ", loss record pending")
@@ -272,8 +257,7 @@ private struct LogSummary {
 
   private var verdictLine: Line {
     let status = assessment.status
-    let clean: TextStyle = isFullyChecked ? .good : .plain
-    let tone: TextStyle = status == .clean ? clean : status == .recoverable ? .warning : .bad
+    let tone = status == .clean && !isFullyChecked ? .plain : status.tone
     let live = inspection.isLive ? " (live)" : ""
     let count = assessment.findings.count
     var findings = count == 0 ? "" : ": " + TextFormat.count(count, "finding", "findings")
@@ -295,15 +279,16 @@ private struct LogSummary {
       + " by header and footer only\(rest); run `walinspect verify` for a full check"
   }
 
-  /// Prints one usage bar for the entire log, followed by an index ruler and a legend.
-  func printUsageBar(to output: inout Output, on terminal: Terminal) throws {
-    guard extentMap.bytes > 0 else { return }
+  /// Returns one usage bar for the entire log, followed by an index ruler and a legend.
+  private func usageBar(on terminal: Terminal) -> [String] {
+    guard extentMap.bytes > 0 else { return [] }
     let width = terminal.width - 2
-    try output.line()
-    try output.line(" " + terminal.bar(extentMap.cells(width)))
-    let ruler = ruler(width)
-    if !ruler.isEmpty { try output.line(" " + terminal.styled(ruler, .faint)) }
-    try output.line(" " + terminal.legend(extentMap.extents.map(\.kind)))
+    let lines = [
+      terminal.bar(extentMap.cells(width)),
+      terminal.styled(ruler(width), .faint),
+      terminal.legend(extentMap.extents.map(\.kind)),
+    ]
+    return [""] + lines.filter { !$0.isEmpty }.map { " " + $0 }
   }
 
   /// Returns the line of labels to print below the usage bar.

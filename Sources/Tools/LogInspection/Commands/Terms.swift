@@ -5,29 +5,23 @@ import RaftLogToolSupport
 
 /// The `walinspect terms` command.
 struct Terms: InspectCommand {
+  static let format = "walinspect.terms/1"
   static let configuration = CommandConfiguration(
     abstract: "Prints the index range of each term.")
 
   @OptionGroup var options: CommonOptions
 
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func inspect(_ report: Report) throws -> ExitStatus {
     let inspection = try Inspection(options.path).requireReadable()
     let segments = try inspection.summaries()
-    let spans = TermSpan.spans(of: segments, from: inspection.manifest)
+    let spans = TermSpan.spans(of: segments, from: inspection.firstIndex)
     for span in spans {
-      if options.json {
-        var json = JSONWriter(format: "walinspect.terms/1")
-        json.field("firstIndex", span.firstIndex)
-        json.field("lastIndex", span.lastIndex)
-        json.field("term", span.term)
-        try output.line(json)
-      } else {
-        try output.line(
-          "term \(span.term): \(RangeFormat.entries(span.firstIndex, span.lastIndex))")
+      try report.add(fields: span.write) {
+        ["term \(span.term): \(RangeFormat.entries(span.firstIndex, span.lastIndex))"]
       }
     }
     let last = segments.last?.lastIndex ?? 0
-    for gap in TermSpan.gaps(in: spans, from: inspection.manifest?.firstIndex ?? 1, to: last) {
+    for gap in TermSpan.gaps(in: spans, from: inspection.firstIndex, to: last) {
       Output.printDiagnostic(
         "cannot determine the term of \(RangeFormat.entries(gap)) because of damage")
     }
@@ -41,9 +35,13 @@ struct TermSpan: Hashable {
   var lastIndex: LogIndex
   var term: Term
 
+  func write(to json: inout JSONWriter) {
+    json.indices(firstIndex, lastIndex)
+    json.field("term", term)
+  }
+
   /// Returns the term spans of the log, omitting entries whose term is unknown because of damage.
-  static func spans(of segments: [SegmentSummary], from manifest: ManifestState?) -> [TermSpan] {
-    let first = manifest?.firstIndex ?? 1
+  static func spans(of segments: [SegmentSummary], from first: LogIndex) -> [TermSpan] {
     var spans: [TermSpan] = []
     for segment in segments {
       for (i, run) in segment.termRuns.enumerated() {

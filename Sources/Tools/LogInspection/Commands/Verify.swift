@@ -4,6 +4,7 @@ import RaftLogToolSupport
 
 /// The `walinspect verify` command.
 struct Verify: InspectCommand {
+  static let format = "walinspect.verify/1"
   static let configuration = CommandConfiguration(
     abstract: "Checks every byte of a log and its snapshots, and prints the findings.",
     discussion: """
@@ -19,51 +20,40 @@ struct Verify: InspectCommand {
 
   @OptionGroup var options: CommonOptions
 
-  func inspect(_ output: inout Output) throws -> ExitStatus {
+  func inspect(_ report: Report) throws -> ExitStatus {
     let assessment: Assessment
     do {
       if let archive = try ArchiveInspection(options) {
-        let (status, findings) = try archive.verify(format: Self.format, to: &output)
-        try printVerdict(status, isLive: false, findings: findings, to: &output)
+        let (status, findings) = try archive.verify(to: report)
+        try printVerdict(status, isLive: false, findings: findings, to: report)
         return status
       }
       assessment = try Assessment(options.path, depth: .full, label: "verifying")
     } catch {
       let failure = CommandFailure(error)
-      try printVerdict(failure.status, isLive: false, findings: 0, to: &output)
+      try printVerdict(failure.status, isLive: false, findings: 0, to: report)
       throw failure
     }
-    if options.json {
-      try assessment.printRecords(format: Self.format, to: &output)
-    } else {
-      for finding in assessment.findings { try output.line(TextFormat.escaped("\(finding)")) }
-      for line in assessment.remarks { try output.line(line) }
-    }
+    try assessment.print(to: report) { [TextFormat.escaped("\($0.finding)")] }
     try printVerdict(
       assessment.status, isLive: assessment.inspection.isLive, findings: assessment.findings.count,
-      to: &output)
+      to: report)
     return assessment.status
   }
 
-  private static let format = "walinspect.verify/1"
-
-  private func printVerdict(
-    _ status: ExitStatus, isLive: Bool, findings: Int, to output: inout Output
-  ) throws {
-    if options.json {
-      var json = JSONWriter(format: Self.format)
-      json.field("type", "verdict")
+  private func printVerdict(_ status: ExitStatus, isLive: Bool, findings: Int, to report: Report)
+    throws
+  {
+    try report.add("verdict") { json in
       json.field("path", options.path)
       json.field("verdict", status.label)
       json.field("status", status.rawValue)
       json.field("isLive", isLive)
       json.field("findings", findings)
-      try output.line(json)
-      return
+    } text: {
+      let verdict = Terminal.output.styled(status.label, status.tone) + (isLive ? " (live)" : "")
+      let count = findings == 0 ? "" : ": " + TextFormat.count(findings, "finding", "findings")
+      return ["verdict: " + verdict + count]
     }
-    let tone: TextStyle = status == .clean ? .good : status == .recoverable ? .warning : .bad
-    let count = findings == 0 ? "" : ": " + TextFormat.count(findings, "finding", "findings")
-    try output.line(
-      "verdict: " + Terminal.output.styled(status.label, tone) + (isLive ? " (live)" : "") + count)
   }
 }

@@ -145,24 +145,26 @@ struct Assessment {
       : "the running node finds the damage when it scrubs this file, and repairs it from its peers"
   }
 
-  /// Writes one JSON object for each finding and note, and one for an unexplained refusal.
-  func printRecords(format: String, to output: inout Output) throws {
-    for finding in findings {
-      try output.line(FindingReport(finding, in: self).json(format: format))
+  /// Prints one record for each finding and note, and one for an unexplained refusal.
+  ///
+  /// `describe` returns the text of a finding, and `layOutRemark` that of the other records.
+  func print(
+    to report: Report, layOutRemark: (String) -> [String] = { [$0] },
+    describe: (FindingReport) -> [String]
+  ) throws {
+    for finding in findings.map({ FindingReport($0, in: self) }) {
+      try report.add("finding", fields: finding.write) { describe(finding) }
     }
-    for note in inspection.notes { try output.line(note.json(format: format)) }
+    for note in inspection.notes {
+      try report.add("note", fields: note.write) { layOutRemark(note.line) }
+    }
     guard let refusal = unexplainedRefusal else { return }
-    var json = JSONWriter(format: format)
-    json.field("type", "refusal")
-    json.field("severity", ExitStatus(refusal: refusal).label)
-    json.field("detail", refusal.message)
-    try output.line(json)
-  }
-
-  /// The lines of text for the notes and for an unexplained refusal.
-  var remarks: [String] {
-    inspection.notes.map(\.line)
-      + (unexplainedRefusal.map { [TextFormat.escaped("error: \($0.message)")] } ?? [])
+    try report.add("refusal") { json in
+      json.field("severity", ExitStatus(refusal: refusal).label)
+      json.field("detail", refusal.message)
+    } text: {
+      layOutRemark(TextFormat.escaped("error: \(refusal.message)"))
+    }
   }
 }
 

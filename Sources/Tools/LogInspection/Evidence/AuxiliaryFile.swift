@@ -63,24 +63,19 @@ extension Inspection {
 
   private func knownFile(_ file: FileInfo) -> AuxiliaryFile? {
     let names = DirectoryEvidence.FileNames.self
+    func described(_ kind: AuxiliaryFile.Kind, _ note: String) -> AuxiliaryFile {
+      AuxiliaryFile(kind: kind, name: file.name, bytes: file.size, note: note)
+    }
     if let i = ManifestHeader.names.firstIndex(of: file.name) {
-      return AuxiliaryFile(
-        kind: .manifest, name: file.name, bytes: file.size, note: note(evidence.manifests[i]))
+      return described(.manifest, note(evidence.manifests[i]))
     }
     if let i = VoteFile.names.firstIndex(of: file.name) {
-      return AuxiliaryFile(
-        kind: .vote, name: file.name, bytes: file.size, note: note(evidence.votes[i]))
+      return described(.vote, note(evidence.votes[i]))
     }
     switch file.name {
-    case WatermarkRecord.fileName:
-      return AuxiliaryFile(
-        kind: .watermark, name: file.name, bytes: file.size, note: watermarkSummary)
-    case names.lock:
-      let note = isLive ? "held by a writer" : "not held"
-      return AuxiliaryFile(kind: .lock, name: file.name, bytes: file.size, note: note)
-    case names.reserve, names.headroom:
-      return AuxiliaryFile(
-        kind: .reserve, name: file.name, bytes: file.size, note: "freed on a full disk")
+    case WatermarkRecord.fileName: return described(.watermark, watermarkSummary)
+    case names.lock: return described(.lock, isLive ? "held by a writer" : "not held")
+    case names.reserve, names.headroom: return described(.reserve, "freed on a full disk")
     default: return nil
     }
   }

@@ -8,6 +8,10 @@ struct EvidenceField {
   var value: String
   /// The text that `walinspect explain` prints.
   var explanation: String
+
+  init(_ name: String, _ value: some Any, _ explanation: String) {
+    (self.name, self.value, self.explanation) = (name, "\(value)", explanation)
+  }
 }
 
 extension Evidence {
@@ -33,48 +37,33 @@ extension Evidence {
   var fields: [EvidenceField] {
     switch self {
     case .segmentBreak(let facts): facts.fields
-    case .header(let facts):
-      [EvidenceField(name: "header", value: "\(facts)", explanation: facts.explanation)]
-    case .footer(let facts):
-      [EvidenceField(name: "footer", value: "\(facts)", explanation: facts.explanation)]
+    case .header(let facts): [EvidenceField("header", facts, facts.explanation)]
+    case .footer(let facts): [EvidenceField("footer", facts, facts.explanation)]
     case .unsealed:
-      [
-        EvidenceField(
-          name: "seal", value: "none",
-          explanation: "the segment has ended, but its footer has not been written")
-      ]
+      [EvidenceField("seal", "none", "the segment has ended, but its footer has not been written")]
     case .manifest(let facts): facts.fields
     case .votes(let facts): facts.fields
     case .watermark, .snapshot: []
-    case .missing(let holdsEntries):
-      [
-        EvidenceField(
-          name: "holdsEntries", value: "\(holdsEntries)",
-          explanation: holdsEntries
-            ? "the missing file contained log entries"
-            : "the missing file contained no log entries")
-      ]
+    case .missing(holdsEntries: true):
+      [EvidenceField("holdsEntries", true, "the missing file contained log entries")]
+    case .missing(holdsEntries: false):
+      [EvidenceField("holdsEntries", false, "the missing file contained no log entries")]
     case .unlisted(let content, let isLive):
       [
-        EvidenceField(name: "content", value: "\(content)", explanation: content.explanation),
-        EvidenceField(
-          name: "isLive", value: "\(isLive)",
-          explanation: isLive ? "a writer has the log open" : "no writer has the log open"),
+        EvidenceField("content", content, content.explanation),
+        EvidenceField("isLive", isLive, "\(isLive ? "a" : "no") writer has the log open"),
       ]
     case .unknownKind:
       [
         EvidenceField(
-          name: "frameKind", value: "unknown",
-          explanation:
-            "this version does not support the frame kind, and the frame cannot be skipped")
+          "frameKind", "unknown",
+          "this version does not support the frame kind, and the frame cannot be skipped")
       ]
-    case .unopenable(let file):
-      [EvidenceField(name: "file", value: "\(file)", explanation: file.explanation)]
+    case .unopenable(let file): [EvidenceField("file", file, file.explanation)]
     case .unusedSpace:
       [
         EvidenceField(
-          name: "space", value: "unused",
-          explanation: "the unreadable range contains no entries or required metadata")
+          "space", "unused", "the unreadable range contains no entries or required metadata")
       ]
     }
   }
@@ -83,11 +72,11 @@ extension Evidence {
 extension BreakFacts {
   fileprivate var fields: [EvidenceField] {
     [
-      EvidenceField(name: "shape", value: shape.rawValue, explanation: shape.explanation),
-      EvidenceField(name: "later", value: later.rawValue, explanation: later.explanation),
-      EvidenceField(name: "watermark", value: "\(watermark)", explanation: watermark.explanation),
-      EvidenceField(name: "segment", value: "\(segment)", explanation: segment.explanation),
-      EvidenceField(name: "shutdown", value: "\(shutdown)", explanation: shutdown.explanation),
+      EvidenceField("shape", shape, shape.explanation),
+      EvidenceField("later", later, later.explanation),
+      EvidenceField("watermark", watermark, watermark.explanation),
+      EvidenceField("segment", segment, segment.explanation),
+      EvidenceField("shutdown", shutdown, shutdown.explanation),
     ]
   }
 }
@@ -186,20 +175,17 @@ extension UnopenableFile {
 extension ManifestFacts {
   fileprivate var fields: [EvidenceField] {
     [
+      EvidenceField("first", first, "MANIFEST-0 " + first.explanation),
+      EvidenceField("second", second, "MANIFEST-1 " + second.explanation),
+      EvidenceField("order", order, order.explanation),
       EvidenceField(
-        name: "first", value: "\(first)", explanation: "MANIFEST-0 " + first.explanation),
-      EvidenceField(
-        name: "second", value: "\(second)", explanation: "MANIFEST-1 " + second.explanation),
-      EvidenceField(name: "order", value: "\(order)", explanation: order.explanation),
-      EvidenceField(
-        name: "referencesMissingEdit", value: "\(referencesMissingEdit)",
-        explanation: referencesMissingEdit
+        "referencesMissingEdit", referencesMissingEdit,
+        referencesMissingEdit
           ? "another file refers to a manifest edit that is missing from both copies"
           : "no other file refers to a missing manifest edit"),
       EvidenceField(
-        name: "isInitialized", value: "\(isInitialized)",
-        explanation: isInitialized
-          ? "the directory contains a log" : "the directory has no trace of a log"),
+        "isInitialized", isInitialized,
+        isInitialized ? "the directory contains a log" : "the directory has no trace of a log"),
     ]
   }
 }
@@ -232,13 +218,9 @@ extension ManifestFacts.Order {
 extension VoteFacts {
   fileprivate var fields: [EvidenceField] {
     [
-      EvidenceField(
-        name: "first", value: "\(first)", explanation: "vote-0 " + first.explanation),
-      EvidenceField(
-        name: "second", value: "\(second)", explanation: "vote-1 " + second.explanation),
-      EvidenceField(
-        name: "order", value: "\(order)",
-        explanation: first == .usable && second == .usable ? order.explanation : ""),
+      EvidenceField("first", first, "vote-0 " + first.explanation),
+      EvidenceField("second", second, "vote-1 " + second.explanation),
+      EvidenceField("order", order, first == .usable && second == .usable ? order.explanation : ""),
     ]
   }
 }

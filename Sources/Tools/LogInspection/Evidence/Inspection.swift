@@ -228,6 +228,9 @@ extension Inspection {
   /// The state recorded in the manifest, or `nil` if no copy is usable.
   var manifest: ManifestState? { evidence.manifest?.state }
 
+  /// The first index of the log, or 1 if no copy of the manifest is usable.
+  var firstIndex: LogIndex { manifest?.firstIndex ?? 1 }
+
   /// The segments in log order, excluding the empty placeholder that `DetachedSegment` may add to a
   /// synthesized manifest.
   var segments: [SegmentEvidence] {

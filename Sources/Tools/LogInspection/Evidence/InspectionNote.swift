@@ -8,13 +8,10 @@ struct InspectionNote {
   var offset: Int?
   let detail: String
 
-  func json(format: String) -> JSONWriter {
-    var json = JSONWriter(format: format)
-    json.field("type", "note")
+  func write(to json: inout JSONWriter) {
     json.field("file", file)
     json.field("offset", offset ?? 0)
     json.field("detail", detail)
-    return json
   }
 
   var line: String {

@@ -88,9 +88,7 @@ extension SegmentEvidence {
     }
     return footer?.batches
   }
-}
 
-extension SegmentEvidence {
   /// The offset just past the last frame that is part of the log, if known.
   fileprivate var framesEnd: Int? { record.end?.offset ?? scan?.end.offset }
 }
@@ -130,11 +128,10 @@ private struct ExtentMapBuilder {
       extentMap.append(segment.isUnopenable ? .unreadable : .corrupt, fileBytes)
       return
     }
-    let first = inspection.manifest?.firstIndex ?? 1
-    addEntries(segment, batches, first: first)
+    addEntries(segment, batches, first: inspection.firstIndex)
     try addTail(segment, fileBytes, in: inspection)
-    try addBreaks(segment, findings, fileBytes, in: inspection)
-    addCorruptMetadata(segment, first: first, fileBytes)
+    try addBreaks(segment, findings, in: inspection)
+    addCorruptMetadata(segment)
     buildExtents(fileBytes)
   }
 
@@ -190,7 +187,7 @@ private struct ExtentMapBuilder {
 
   /// Classifies each break in the frame sequence by the severity of its finding.
   private mutating func addBreaks(
-    _ segment: SegmentEvidence, _ findings: [Finding], _ fileBytes: Int, in inspection: Inspection
+    _ segment: SegmentEvidence, _ findings: [Finding], in inspection: Inspection
   ) throws {
     for frameBreak in segment.scan?.breaks ?? [] {
       // Bytes after the end recorded in the manifest are not part of the log.
@@ -215,9 +212,7 @@ private struct ExtentMapBuilder {
   }
 
   /// Marks the segment's header and footer as corrupt if they are invalid.
-  private mutating func addCorruptMetadata(
-    _ segment: SegmentEvidence, first: LogIndex, _ fileBytes: Int
-  ) {
+  private mutating func addCorruptMetadata(_ segment: SegmentEvidence) {
     if segment.header == .corrupt {
       let kindAfterHeader = boundaries.first?.kind ?? .live
       boundaries.insert(Boundary(offset: 0, kind: .corrupt), at: 0)

@@ -1,7 +1,7 @@
 import RaftLogToolSupport
 
 /// The classification of a byte range in a segment file.
-enum ExtentKind: Int, CaseIterable, Sendable {
+enum ExtentKind: String, CaseIterable, Sendable {
   /// Log entries and their metadata.
   case live
   /// Entries below the log's first index.
@@ -21,18 +21,6 @@ enum ExtentKind: Int, CaseIterable, Sendable {
   /// Whether this kind represents damage. A cell of a usage bar shows damage even if most of the
   /// cell's bytes are of another kind.
   fileprivate var isDamage: Bool { self == .corrupt || self == .unreadable || self == .missing }
-
-  var name: String {
-    switch self {
-    case .live: "live"
-    case .compacted: "compacted"
-    case .cut: "cut"
-    case .free: "free"
-    case .corrupt: "corrupt"
-    case .unreadable: "unreadable"
-    case .missing: "missing"
-    }
-  }
 
   /// Returns the character drawn for this kind. Each kind has a distinct character, so bars are
   /// readable without color.
@@ -104,10 +92,10 @@ struct ExtentMap: Hashable, Sendable {
     var extentRemaining = extents[0].bytes * width
     for _ in 0..<width {
       var cellRemaining = bytes
-      var coverage = [Int](repeating: 0, count: ExtentKind.allCases.count)
+      var coverage: [ExtentKind: Int] = [:]
       while cellRemaining > 0, next < extents.count {
         let overlap = min(cellRemaining, extentRemaining)
-        coverage[extents[next].kind.rawValue] += overlap
+        coverage[extents[next].kind, default: 0] += overlap
         cellRemaining -= overlap
         extentRemaining -= overlap
         if extentRemaining == 0 {
@@ -120,11 +108,9 @@ struct ExtentMap: Hashable, Sendable {
     return cells
   }
 
-  private static func dominant(_ coverage: [Int]) -> ExtentKind {
-    if let damage = ExtentKind.allCases.first(where: { $0.isDamage && coverage[$0.rawValue] > 0 }) {
-      return damage
-    }
-    return ExtentKind.allCases.max { coverage[$0.rawValue] < coverage[$1.rawValue] } ?? .free
+  private static func dominant(_ coverage: [ExtentKind: Int]) -> ExtentKind {
+    let kinds = ExtentKind.allCases.filter { coverage[$0] != nil }
+    return kinds.first(where: \.isDamage) ?? kinds.max { coverage[$0]! < coverage[$1]! } ?? .free
   }
 }
 
@@ -147,7 +133,7 @@ extension Terminal {
   func legend(_ kinds: some Sequence<ExtentKind>) -> String {
     let shown = Set(kinds)
     return ExtentKind.allCases.filter(shown.contains)
-      .map { bar([$0]) + " " + $0.name }
+      .map { bar([$0]) + " " + $0.rawValue }
       .joined(separator: "   ")
   }
 }

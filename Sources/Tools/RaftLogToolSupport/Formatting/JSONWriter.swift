@@ -134,6 +134,10 @@ extension JSONWriter {
   /// Starts an object that describes a log entry, including its payload.
   package init(format: String, entry: Entry) {
     self.init(format: format)
+    fields(of: entry)
+  }
+
+  package mutating func fields(of entry: Entry) {
     field("index", entry.index)
     field("term", entry.term)
     field("kind", entry.kind.description)
