@@ -10,43 +10,43 @@ extension Node {
   mutating func execute(_ effect: Effect, with attachment: Attachment) {
     switch effect {
     case .append(let write, let append): self.append(write, append, with: attachment)
-    case .save(let write, let state):
-      submit { (engine) throws(LogError) in try engine.save(state) }.map {
+    case .save(let write, let hardState):
+      state.submit { (engine) throws(LogError) in try engine.save(hardState) }.map {
         writes.begin(write, $0)
       }
     case .truncate(let write, let index):
-      entryCache.truncate(after: index)
+      state.entryCache.truncate(after: index)
       writes.begin(
         write,
         isWaitingForSpace
-          ? nil : submit { (engine) throws(LogError) in try engine.truncate(after: index) })
+          ? nil : state.submit { (engine) throws(LogError) in try engine.truncate(after: index) })
     case .send(let envelope, let write): send(envelope, after: write, with: attachment)
     case .fetch(let fetch, _, let after, let bytesMax, let allowsSegment):
       self.fetch(fetch, after, bytesMax, allowsSegment: allowsSegment)
     case .apply(let index):
       isCommitHintOutdated = true
-      effects.append(.apply(through: index))
-    case .resolve(let id, let outcome): effects.append(.resolve(id, outcome))
-    case .readReady(let id, let index): effects.append(.readReady(id, at: index))
-    case .readFailed(let id, let reason): effects.append(.readFailed(id, reason))
+      state.effects.append(.apply(through: index))
+    case .resolve(let id, let outcome): state.effects.append(.resolve(id, outcome))
+    case .readReady(let id, let index): state.effects.append(.readReady(id, at: index))
+    case .readFailed(let id, let reason): state.effects.append(.readFailed(id, reason))
     case .storeChunk(let chunk): storeChunk(chunk, with: attachment)
-    case .installSnapshot(let info): receiver.stageSnapshot(info, on: &snapshotLane)
+    case .installSnapshot(let info): receiver.stageSnapshot(info, on: &state.snapshotLane)
     case .verifySegment(let info):
-      receiver.stageSegment(IncomingSegment(info, group: group), on: &snapshotLane)
+      receiver.stageSegment(IncomingSegment(info, group: group), on: &state.snapshotLane)
     case .compact(let index):
-      submit { (engine) throws(LogError) in try engine.compact(through: index) }
-      snapshots.removeObsolete(logStart: index + 1, on: &snapshotLane)
+      state.submit { (engine) throws(LogError) in try engine.compact(through: index) }
+      state.snapshots.removeObsolete(logStart: index + 1, on: &state.snapshotLane)
     case .roleChanged(let role, let term, let leader):
-      if leader != nil { segmentScrubber.retryNow() }
-      effects.append(.roleChanged(role, term, leader: leader))
+      if leader != nil { repairer.peerBecameAvailable() }
+      state.effects.append(.roleChanged(role, term, leader: leader))
     case .followerLostEntries(let peer, let acknowledged, let present):
-      report(.followerLostEntries(peer, acknowledged: acknowledged, present: present))
-    case .steppedDown(let reason): report(.steppedDown(reason))
+      state.report(.followerLostEntries(peer, acknowledged: acknowledged, present: present))
+    case .steppedDown(let reason): state.report(.steppedDown(reason))
     case .saveLossRecord(let record):
-      submit { (engine) throws(LogError) in try engine.save(lossRecord: record) }
-      report(.lossRecordChanged(record))
+      state.submit { (engine) throws(LogError) in try engine.save(lossRecord: record) }
+      state.report(.lossRecordChanged(record))
     case .protocolViolation(let peer, let violation):
-      effects.append(.protocolViolation(peer, violation))
+      state.effects.append(.protocolViolation(peer, violation))
     case .halt(let reason):
       writes.dropHeldMessages()
       receiver.dropReply()
@@ -54,28 +54,12 @@ extension Node {
         // Save a loss record before halting. Peers keep the observed term only in memory, so they
         // may be unable to report the rollback again.
         let record = LossRecord(term: observed, upperBound: nil).merged(with: core.lossRecord)
-        let ticket = submit { (engine) throws(LogError) in try engine.save(lossRecord: record) }
+        let ticket = state.submit { (engine) throws(LogError) in
+          try engine.save(lossRecord: record)
+        }
         pendingHalt = ticket.map { (reason, $0) }
       }
-      if pendingHalt == nil { effects.append(.halt(reason)) }
-    }
-  }
-
-  mutating func report(_ report: NodeReport) { effects.append(.report(report)) }
-
-  /// Submits a request to the engine and returns its ticket, or `nil` if the engine rejects it.
-  ///
-  /// The core has already validated the request, so a rejection is treated as a storage failure.
-  /// For example, a poisoned log rejects every request.
-  @discardableResult
-  mutating func submit(
-    _ body: (inout LogEngine) throws(LogError) -> Ticket
-  ) -> Ticket? {
-    do throws(LogError) {
-      return try body(&engine)
-    } catch {
-      pendingFailure = pendingFailure ?? error
-      return nil
+      if pendingHalt == nil { state.effects.append(.halt(reason)) }
     }
   }
 
@@ -85,29 +69,39 @@ extension Node {
     if case .segment = append.origin { return adopt(write, append, with: attachment) }
     let slice = append.entries
     if append.truncates {
-      entryCache.truncate(after: slice.first - 1)
+      state.entryCache.truncate(after: slice.first - 1)
       if !isWaitingForSpace {
-        submit { (engine) throws(LogError) in try engine.truncate(after: slice.first - 1) }
+        state.submit { (engine) throws(LogError) in try engine.truncate(after: slice.first - 1) }
       }
     }
     var lastTicket: Ticket?
     for stored in batches(of: append, with: attachment) {
       // While the disk is full, only cache the batch. `retryWritesIfDue` submits it later.
       guard !isWaitingForSpace else {
-        entryCache.append(stored)
+        state.entryCache.append(stored)
         continue
       }
       didAppend(batchBytes: stored.batch.bytes.count)
-      lastTicket = submit { (engine) throws(LogError) in
+      lastTicket = state.submit { (engine) throws(LogError) in
         try engine.append(stored.batch, from: stored.indices.lowerBound)
       }
       guard lastTicket != nil else { return }
-      entryCache.append(stored)
+      state.entryCache.append(stored)
     }
     if lastTicket != nil || isWaitingForSpace { writes.begin(write, lastTicket) }
   }
 
-  mutating func didAppend(batchBytes: Int) {
+  /// Adds a received segment to the log after the core has accepted its entries.
+  private mutating func adopt(_ write: WriteID, _ append: Append, with attachment: Attachment) {
+    guard case .segment(let segment) = attachment else {
+      preconditionFailure("the current event does not carry the segment to adopt")
+    }
+    didAppend(batchBytes: segment.info.bytes)
+    let ticket = receiver.adopt(segment, append, isWaitingForSpace: isWaitingForSpace, &state)
+    if ticket != nil || isWaitingForSpace { writes.begin(write, ticket) }
+  }
+
+  private mutating func didAppend(batchBytes: Int) {
     space.bytesUntilCheck -= schedule.didAppend(batchBytes: batchBytes)
     appendedBytes &+= batchBytes
   }
@@ -123,7 +117,7 @@ extension Node {
     case (.proposal, .entries(let entries)): return [encoded(entries, slice)]
     case (.forwarded, .packet(let packet)):
       // The batch was validated on arrival. Re-encode it now that its index and term are known.
-      let entries = haltingOnCorruption { [rewriteForwarded] () throws(FormatError) in
+      let entries = state.haltingOnCorruption { [rewriteForwarded] () throws(FormatError) in
         try PayloadBatch(packet.batches[0], rewriting: rewriteForwarded)
       }
       return entries.map { [encoded($0, slice)] } ?? []
@@ -131,7 +125,7 @@ extension Node {
     case (.configuration(let configuration), _):
       return [encoded(PayloadBatch([configuration.encoded], kind: .configuration), slice)]
     case (.received, .packet(let packet)):
-      return haltingOnCorruption { () throws(FormatError) in
+      return state.haltingOnCorruption { () throws(FormatError) in
         var accepted: [StoredBatch] = []
         for batch in packet.batches where batch.header.indices.overlaps(slice.indices) {
           let stored = StoredBatch(batch, slice.indices.clamped(to: batch.header.indices))
@@ -140,23 +134,6 @@ extension Node {
         return accepted
       } ?? []
     default: preconditionFailure("the current event does not carry the entries to append")
-    }
-  }
-
-  /// Runs `body`, which decodes batches that have already been validated.
-  ///
-  /// A decoding error can only mean memory corruption. In that case the result is `nil`, and the
-  /// node halts as it does after a storage failure.
-  mutating func haltingOnCorruption<T>(_ body: () throws(FormatError) -> T) -> T? {
-    do throws(FormatError) {
-      return try body()
-    } catch {
-      pendingFailure =
-        pendingFailure
-        ?? LogError(
-          .corrupt,
-          "a validated batch was corrupted in memory (\(error.message)); test this host's memory")
-      return nil
     }
   }
 
@@ -173,7 +150,7 @@ extension Node {
   ) {
     // Drop the message after a fatal storage error. The node is about to halt, and the message may
     // refer to entries that could not be appended.
-    guard pendingFailure == nil else { return }
+    guard state.pendingFailure == nil else { return }
     let effect: NodeEffect
     switch envelope.message {
     case .append(let request):
@@ -187,13 +164,19 @@ extension Node {
       let batch = entries.encoded(at: 1, term: 0, group: group, engine.options.compression)
       effect = .send(Packet(envelope, batches: [batch]))
     case .chunk(let chunk):
-      if postponesTransfer(of: chunk) { return }
-      guard let file = fileName(of: chunk.file) else {
-        deferredEvents.append(.fileUnavailable(chunk.file.uid))
+      switch sender.decide(
+        on: chunk, growthBytes: snapshotGrowthBytes, corruptSnapshot: repairer.corruptSnapshot,
+        state)
+      {
+      case .send(let file): effect = .sendChunk(envelope, of: file)
+      case .unavailable: return deferredEvents.append(.fileUnavailable(chunk.file.uid))
+      case .beginWaiting:
+        space.bytesUntilCheck = 0
         return
+      case .keepWaiting: return
       }
-      effect = .sendChunk(envelope, of: file)
-    case .chunkReply(let reply) where reply.received != nil && snapshotLane.hasUnwrittenChunks:
+    case .chunkReply(let reply)
+    where reply.received != nil && state.snapshotLane.hasUnwrittenChunks:
       receiver.holdReply(envelope, after: write)
       return
     default: effect = .send(Packet(envelope))
@@ -203,12 +186,12 @@ extension Node {
 
   private mutating func emit(_ effect: NodeEffect, after write: WriteID?) {
     if let write, writes.hold(effect, after: write) { return }
-    effects.append(effect)
+    state.effects.append(effect)
   }
 
   /// Acknowledges the chunks that have been written, so that the sender can continue.
   mutating func acknowledgeChunks() {
-    if let reply = receiver.nextReply(hasUnwrittenChunks: snapshotLane.hasUnwrittenChunks) {
+    if let reply = receiver.nextReply(hasUnwrittenChunks: state.snapshotLane.hasUnwrittenChunks) {
       emit(.send(Packet(reply.envelope)), after: reply.write)
     }
   }
@@ -217,7 +200,7 @@ extension Node {
   private mutating func batchesToSend(
     _ indices: ClosedRange<LogIndex>, with attachment: Attachment
   ) -> [Batch]? {
-    if let batches = entryCache.batches(covering: indices) {
+    if let batches = state.entryCache.batches(covering: indices) {
       return trimmedBatches(batches, to: indices)
     }
     guard case .fetchCompleted(let fetched) = attachment else {
@@ -229,7 +212,7 @@ extension Node {
   private mutating func trimmedBatches(
     _ batches: some Collection<StoredBatch>, to indices: ClosedRange<LogIndex>
   ) -> [Batch]? {
-    haltingOnCorruption { () throws(FormatError) in
+    state.haltingOnCorruption { () throws(FormatError) in
       var result: [Batch] = []
       result.reserveCapacity(batches.count)
       for batch in batches { result.append(try batch.clamped(to: indices).trimmedBatch()) }
@@ -241,7 +224,8 @@ extension Node {
     _ fetch: FetchID, _ after: LogIndex, _ bytesMax: Int, allowsSegment: Bool
   ) {
     let first = after + 1
-    if allowsSegment, first < entryCache.firstIndex, let segment = transferableSegment(after: after)
+    if allowsSegment, first < state.entryCache.firstIndex,
+      let segment = sender.segment(after: after, in: engine, repairer)
     {
       deferredEvents.append(.segmentAvailable(fetch, segment))
       return
@@ -250,13 +234,13 @@ extension Node {
     else {
       // A segment received as a file cannot be read until the engine has added it to the log.
       // Report an empty read, so that the core retries later.
-      if receiver.adopting != nil {
+      if receiver.isAdopting {
         return deferredEvents.append(.fetched(fetch, last: 0, bytes: 0))
       }
       preconditionFailure("entry \(first) to fetch is neither in memory nor on disk")
     }
-    fetches.begin(fetch, from: first)
-    effects.append(.fetch(fetch, source, bytesMax: bytesMax))
+    state.fetches.begin(fetch, from: first)
+    state.effects.append(.fetch(fetch, source, bytesMax: bytesMax))
   }
 
   // MARK: Snapshots
@@ -265,7 +249,7 @@ extension Node {
     guard case .packet(let packet) = attachment else {
       preconditionFailure("the current event does not carry the chunk to store")
     }
-    receiver.write(packet.chunk, at: chunk.offset, of: chunk.file.uid, on: &snapshotLane)
+    receiver.write(packet.chunk, at: chunk.offset, of: chunk.file.uid, on: &state.snapshotLane)
   }
 
   /// Requests a snapshot if the snapshot policy calls for one, unless a snapshot is already being
@@ -274,37 +258,28 @@ extension Node {
     let newest = snapshots.newest
     let last = newest?.position.index ?? 0
     let reclaimsSpace = hasRetainedEntries && reclaimableIndex != nil
-    if reclaimsSpace, reclaimDeadline == nil { reclaimDeadline = now + Self.reclaimInterval }
+    if reclaimsSpace { compactor.didFindReclaimableSegments(at: now) }
     guard !snapshots.isTaking, !receiver.isInstalling,
       schedule.isDue(
         entries: applied - min(applied, last),
         bytes: applied < recoveredLastIndex
           ? engine.bytes(after: last) - engine.bytes(after: applied) : nil,
-        lastSnapshotBytes: newest?.bytes ?? 0, retainsEntries: firstRetained != nil,
+        lastSnapshotBytes: newest?.bytes ?? 0, retainsEntries: retention.firstIndex != nil,
         reclaimsSpace: reclaimsSpace,
-        isUrgent: space.needsSnapshot || hold.needsFreshSnapshot, at: now)
+        isUrgent: space.needsSnapshot || sender.needsFreshSnapshot, at: now)
     else { return }
-    effects.append(.captureSnapshot)
+    state.effects.append(.captureSnapshot)
   }
 
-  /// Compacts the log after a local snapshot has been published.
-  ///
-  /// The log keeps the entries after the previous snapshot, so that the node can fall back to that
-  /// snapshot if the new one becomes corrupt. The log also keeps recent entries for lagging
-  /// followers, as the policy specifies. On a nearly full disk, `checkSpace` ignores both limits.
+  /// Compacts the log after a local snapshot has been published, and restarts the transfers that
+  /// were waiting for it.
   mutating func didPublishLocalSnapshot(_ info: SnapshotInfo) {
     schedule.didPublish()
-    segmentScrubber.didVerifySnapshot(info.uid)
-    let index = info.position.index
-    let policyLimit = compactionLimit(forSnapshotAt: index)
-    let fallback = snapshots.fallback(logStart: core.terms.firstIndex)?.index ?? index
-    hold.compactionTarget = min(policyLimit, fallback)
-    updateHold()
-    let last = limitToPins(min(hold.compactionTarget, hold.index, info.boundary.index))
-    step(.snapshotTaken(info, compactThrough: last))
-    resumeTransfers(with: info)
-    snapshots.removeObsolete(logStart: core.terms.firstIndex, on: &snapshotLane)
-    reclaimDeadline = nil
+    repairer.didPublish(info)
+    sender.updateHold(within: spareSpace, bytesKept: schedule.policy.bytesKept, &state)
+    compact(after: info)
+    if let stale = sender.didPublish(info) { step(.fileUnavailable(stale)) }
+    state.removeObsoleteSnapshots()
     checkSpace()
     if hasRetainedEntries { takeSnapshotIfDue() }
   }
@@ -320,20 +295,29 @@ extension Node {
     let newest = snapshots.newest
     guard let (position, configuration) = core.snapshotMetadata(at: index), !snapshots.isTaking,
       index > newest?.position.index ?? 0
-        || index == newest?.position.index && snapshotScrubber.corruptSnapshot != nil
+        || index == newest?.position.index && repairer.corruptSnapshot != nil
     else { return }
     let name = SnapshotName(index: position.index, term: position.term)
     let header = SnapshotHeader(
-      group: group, uid: UID(using: &random), name: name,
+      group: group, uid: UID(using: &state.random), name: name,
       configurationIndex: configuration.index,
       configuration: configuration.configuration.encoded,
       boundary: boundary(at: index, firstRetained: firstRetained))
-    snapshots.begin(
+    state.snapshots.begin(
       SnapshotInfo(
         position: position, configuration: configuration, uid: header.uid, bytes: 0,
         boundary: header.boundary))
     schedule.didCapture()
     makeSpaceForSnapshot()
-    effects.append(.saveSnapshot(header))
+    state.effects.append(.saveSnapshot(header))
+  }
+
+  /// Returns the boundary of a snapshot at `index`, which must be in the log. `firstRetained` comes
+  /// from the application, so it is clamped between the previous boundary and the snapshot.
+  private func boundary(at index: LogIndex, firstRetained: LogIndex?) -> LogPosition {
+    let terms = core.terms
+    let earliest = max(terms.firstIndex, (snapshots.newest?.boundary.index ?? 0) + 1)
+    let boundary = min(max(firstRetained ?? .max, earliest) - 1, index)
+    return LogPosition(term: terms.term(at: boundary)!, index: boundary)
   }
 }

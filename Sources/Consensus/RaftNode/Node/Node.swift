@@ -10,29 +10,35 @@ package import Raft
 /// driver passes each event to `step(_:at:into:)` and executes the resulting effects. Production
 /// and the simulator run the same node with different drivers.
 ///
+/// The node routes events and effects between the core, the engine and four components with private
+/// state: `Compactor`, `Repairer`, `FileSender` and `FileReceiver`.
+///
 /// Invariants:
 /// - Entries are submitted to the engine in the step in which the core appends them, unless the
 ///   disk is full.
 /// - A message that depends on a write is sent only after that write is durable.
 /// - The state machine receives only entries that are both committed and durable on this node.
 package struct Node: ~Copyable {
-  private(set) var core: RaftCore
-  var engine: LogEngine
-  var entryCache: EntryCache
-  var writes = DurabilityTracker()
-  var snapshots: SnapshotStore
+  /// The core, the engine and everything else that the components work on.
+  var state: NodeState
+  /// Decides which entries may be deleted.
+  var compactor = Compactor()
+  /// Finds and repairs corrupt files.
+  var repairer: Repairer
+  /// Sends snapshots and segments to lagging followers.
+  var sender: FileSender
+  /// Stores and installs the snapshots and segments that the leader sends.
   var receiver = FileReceiver()
-  var snapshotLane = SnapshotLane()
+  /// The core's writes that are not durable yet, and the messages that wait for them.
+  var writes = DurabilityTracker()
+  /// Decides when the next snapshot is due.
   var schedule: SnapshotSchedule
-  /// The index of the last entry that the state machine has applied. It is ahead of the log while
-  /// the node is receiving the entries that its snapshot retains.
-  package internal(set) var applied: LogIndex
-  /// The first index that the state machine retains, as it last reported or as its snapshot says.
-  private(set) var firstRetained: LogIndex?
-  /// The last applied index at which `firstRetained` was set.
-  private(set) var lastRetainingIndex: LogIndex = 0
-  /// See `NodeEvent.applied`.
-  private(set) var snapshotBytesEstimate: Int?
+  /// The applied entries that the state machine still needs.
+  var retention = Retention()
+  /// The result of the last check of the quota and the disk's capacity.
+  var space = SpaceState()
+  /// The retry state while writes fail for lack of space, and `nil` otherwise.
+  var diskFull: DiskFullState?
   /// The first index that local readers still need, or `LogIndex.max`. It must be positive. The
   /// driver sets it between steps, and sends `NodeEvent.unpinned` after raising it.
   package var firstPinned = LogIndex.max
@@ -40,49 +46,29 @@ package struct Node: ~Copyable {
   package var archiveHold = ArchiveHold()
   /// The total size of the batches that have been appended since the node started.
   package internal(set) var appendedBytes = 0
-  /// The index through which the log would have been compacted without pins and `archiveHold`.
-  var delayedCompaction: LogIndex?
-  /// The time at which to check again for segments that are no longer retained.
-  var reclaimDeadline: Duration?
   /// The last index of the log when the node started.
   let recoveredLastIndex: LogIndex
+  /// See `NodeOptions.noopPayload`.
+  let noopPayload: Bytes
+  /// See `NodeOptions.rewriteForwarded`.
+  let rewriteForwarded: (@Sendable (Bytes) -> Bytes)?
+  /// Events to pass to the core after the effects of its current step have been executed.
+  var deferredEvents: [Event] = []
   /// Whether a sync of a snapshot or received file has failed. If so, the node does not record a
   /// clean shutdown in the log, because later syncs could report success without persisting data.
   var hasSyncFailed = false
-  /// The retry state while writes fail for lack of space, and `nil` otherwise.
-  var diskFull: DiskFullState?
-  var space = SpaceState()
-  var hold = CatchUpHold()
-  /// Events to pass to the core after the effects of its current step have been executed.
-  var deferredEvents: [Event] = []
-  /// The minimum size, in bytes, at which a segment is sent to a follower as a file instead of with
-  /// AppendEntries.
-  let segmentTransferBytesMin: Int
-  let noopPayload: Bytes
-  let rewriteForwarded: (@Sendable (Bytes) -> Bytes)?
-  var segmentScrubber: SegmentScrubber
-  var snapshotScrubber: SnapshotScrubber
-  var fileScrubber = FileScrubber()
-  var fetches = PendingFetches()
-  var configurationRepair = ConfigurationRepair()
+  /// A halt to report to the driver once the request with `ticket` is durable.
+  var pendingHalt: (reason: HaltReason, ticket: Ticket)?
   /// Whether the commit index has advanced since it was last passed to the engine.
   var isCommitHintOutdated = false
   /// The index of the configuration whose size was last passed to the engine.
   private var countedConfiguration: LogIndex?
-  /// Whether no event has been handled yet. The first step starts any repairs.
-  private var isStarting = true
   /// Whether the engine has started to close the log and has not finished.
   private var isClosing = false
-  /// The first fatal storage error of this step. `pollStorage` passes it to the core.
-  var pendingFailure: LogError?
-  /// A halt to report to the driver once the request with `ticket` is durable.
-  var pendingHalt: (reason: HaltReason, ticket: Ticket)?
   /// Whether a peer has reported a rollback during this boot.
   private var isRollbackKnown = false
-  var random: SplitMix64
-  var effects: [NodeEffect] = []
+  /// An empty array for the core's effects, whose capacity saves an allocation in each step.
   private var coreEffects: [Effect] = []
-  private(set) var now = Duration.zero
 
   /// The entries or file data that accompany an event. The core handles only metadata, so the node
   /// keeps this data and uses it when executing the core's effects.
@@ -94,38 +80,31 @@ package struct Node: ~Copyable {
     indirect case segment(VerifiedSegment)
   }
 
-  init(
-    core: consuming RaftCore, engine: consuming LogEngine, snapshots: SnapshotStore,
-    options: NodeOptions, applied: LogIndex, seed: UInt64
-  ) {
-    let policy = options.snapshots ?? SnapshotPolicy()
-    let snapshotIndex = snapshots.newest?.position.index ?? 0
+  init(_ state: consuming NodeState, repairer: consuming Repairer, options: NodeOptions) {
+    let (policy, newest) = (options.snapshots ?? SnapshotPolicy(), state.snapshots.newest)
     schedule = SnapshotSchedule(
-      policy.adjustedForQuota(engine.options.bytesMax),
-      bytesSinceSnapshot: engine.bytes(after: snapshotIndex))
-    entryCache = EntryCache(after: engine.lastIndex)
-    recoveredLastIndex = engine.lastIndex
-    self.core = core
-    self.engine = engine
-    self.snapshots = snapshots
-    segmentTransferBytesMin = options.segmentTransferBytesMin
+      policy.adjustedForQuota(state.engine.options.bytesMax),
+      bytesSinceSnapshot: state.engine.bytes(after: newest?.position.index ?? 0))
+    recoveredLastIndex = state.engine.lastIndex
+    self.state = state
+    self.repairer = repairer
+    sender = FileSender(segmentBytesMin: options.segmentTransferBytesMin)
     noopPayload = options.noopPayload
     rewriteForwarded = options.rewriteForwarded
-    segmentScrubber = SegmentScrubber(cycle: options.scrubCycle, seed: seed)
-    snapshotScrubber = SnapshotScrubber(cycle: options.scrubCycle)
-    self.applied = applied
-    random = SplitMix64(seed: seed)
-    if let newest = snapshots.newest { adoptRetention(of: newest) }
-  }
-
-  /// Records what a state machine retains after it has been restored from a snapshot.
-  mutating func adoptRetention(of snapshot: SnapshotInfo) {
-    guard snapshot.boundary != snapshot.position else { return }
-    (firstRetained, lastRetainingIndex) = (snapshot.boundary.index + 1, snapshot.position.index)
+    if let newest { retention.didRestore(from: newest) }
   }
 
   // MARK: State
 
+  // `_read` lends these values without copying them.
+  var core: RaftCore { _read { yield state.core } }
+  var engine: LogEngine { _read { yield state.engine } }
+  var snapshots: SnapshotStore { _read { yield state.snapshots } }
+  var now: Duration { state.now }
+
+  /// The index of the last entry that the state machine has applied. It is ahead of the log while
+  /// the node is receiving the entries that its snapshot retains.
+  package var applied: LogIndex { state.applied }
   package var id: NodeID { core.id }
   package var group: UID { engine.group }
   /// The identity of this node's data directory.
@@ -141,11 +120,9 @@ package struct Node: ~Copyable {
     time = .earlier(time, diskFull?.retryDeadline)
     // A halted node does not scrub or repair.
     if core.roleKind == .halted { return time }
-    if isStarting, !segmentScrubber.suspects.isEmpty { return now }
-    time = .earlier(time, fileScrubber.deadline)
     if let check = space.deadline { time = .earlier(time, check) }
-    if let reclaimDeadline { time = .earlier(time, reclaimDeadline) }
-    return .earlier(time, .earlier(segmentScrubber.deadline, snapshotScrubber.deadline))
+    if let reclaim = compactor.deadline { time = .earlier(time, reclaim) }
+    return .earlier(time, repairer.deadline)
   }
 
   /// Locates the entries from `index` through `last`, in the cache or on disk.
@@ -155,10 +132,7 @@ package struct Node: ~Copyable {
   package func entries(
     from index: LogIndex, through last: LogIndex, bytesMax: Int
   ) -> EntrySource? {
-    if let batches = entryCache.batches(from: index, through: last, bytesMax: bytesMax) {
-      return .memory(batches)
-    }
-    return engine.readRequest(from: index).map { .disk($0.ending(at: last)) }
+    state.entries(from: index, through: last, bytesMax: bytesMax)
   }
 
   // MARK: Stepping
@@ -172,11 +146,11 @@ package struct Node: ~Copyable {
   package mutating func step(
     _ event: consuming NodeEvent, at now: Duration, into effects: inout [NodeEffect]
   ) {
-    self.now = max(self.now, now)
-    swap(&self.effects, &effects)
+    state.now = max(state.now, now)
+    swap(&state.effects, &effects)
     handle(event)
     finishStep()
-    swap(&self.effects, &effects)
+    swap(&state.effects, &effects)
   }
 
   private mutating func handle(_ event: consuming NodeEvent) {
@@ -193,20 +167,24 @@ package struct Node: ~Copyable {
     case .transferLeadership(let id, let target): step(.transferLeadership(id, to: target))
     case .jobCompleted(let job, let error): jobCompleted(job, error)
     case .fetched(let fetch, let result): fetchCompleted(fetch, result)
-    case .entryUnreadable(let index, let isRequired): entryUnreadable(index, isRequired: isRequired)
-    case .segmentScrubbed(let uid, let result): segmentScrubbed(uid, result)
-    case .filesScrubbed(let result): filesScrubbed(result)
-    case .scrub: scrub()
+    case .entryUnreadable(let index, let isRequired):
+      perform(repairer.entryUnreadable(index, isRequired: isRequired, state))
+    case .segmentScrubbed(let uid, let result):
+      perform(repairer.segmentScrubbed(uid, result, &state))
+    case .filesScrubbed(let result): repairer.filesScrubbed(result, &state)
+    case .scrub: repairer.scrubAll(&state)
     case .capacityMeasured(let bytes):
       space.capacity = bytes
       checkSpace()
     case .applied(let index, let firstRetained, let lastDataIndex, let snapshotBytes):
-      if firstRetained != nil || self.firstRetained != nil { lastRetainingIndex = index }
-      (self.firstRetained, snapshotBytesEstimate) = (firstRetained, snapshotBytes)
-      applied = max(applied, index)
+      retention.didApply(through: index, firstRetained: firstRetained, snapshotBytes: snapshotBytes)
+      state.applied = max(applied, index)
       step(.applied(index, lastDataIndex: lastDataIndex))
       takeSnapshotIfDue()
-    case .unpinned: resumeCompaction()
+    case .unpinned:
+      guard core.roleKind != .halted else { break }
+      compact(on: .unpinned)
+      takeSnapshotIfDue()
     case .snapshotCaptured(let index, let firstRetained):
       snapshotCaptured(at: index, firstRetained: firstRetained)
     case .snapshotSaved(let uid, let result): snapshotSaved(uid, result)
@@ -217,18 +195,18 @@ package struct Node: ~Copyable {
     case .notSent(let envelope):
       switch envelope.message {
       case .propose(let request): step(.notForwarded(request.proposal.id))
-      case .repair(let request) where request.first > 0: repairRequestNotSent()
+      case .repair(let request) where request.first > 0: perform(repairer.continueFetch(&state))
       default: break
       }
     case .peerObservedTerm(let term):
-      segmentScrubber.retryNow()
+      repairer.peerBecameAvailable()
       let stored = durableState.term
       if term > stored { step(.stop(.voteLost(observed: term, stored: stored))) }
     case .peerObservedRollback(let peer):
       // Peers repeat the report in every handshake, even after this node has caught up.
       guard !isRollbackKnown else { break }
       isRollbackKnown = true
-      report(.rolledBack(witness: peer))
+      state.report(.rolledBack(witness: peer))
       step(.rolledBack)
     case .receivedPartialMessage(let peer, let incarnation):
       if core.incarnation(of: peer) == incarnation { step(.receivedPartialMessage(peer)) }
@@ -243,40 +221,62 @@ package struct Node: ~Copyable {
   mutating func step(_ event: consuming Event, with attachment: Attachment = .none) {
     var effects: [Effect] = []
     swap(&effects, &coreEffects)
-    core.step(event, at: now, into: &effects)
+    state.core.step(event, at: now, into: &effects)
     for effect in effects { execute(effect, with: attachment) }
     effects.removeAll(keepingCapacity: true)
     swap(&effects, &coreEffects)
   }
 
+  /// Performs the step of a repair that involves the core, if there is one.
+  mutating func perform(_ request: Repairer.Request?) {
+    switch request {
+    case nil: break
+    case .step(let event): step(event)
+    case .continueFetch(let events):
+      for event in events { step(event) }
+      perform(repairer.continueFetch(&state))
+    case .compact(let last):
+      compact(on: .corruption(through: last))
+      repairer.postponeRepair(&state)
+    case .loseEntry(let index, let haltReason):
+      step(.entryLost(index))
+      if let haltReason, core.roleKind == .leader { step(.stop(haltReason)) }
+      repairer.postponeRepair(&state)
+    }
+  }
+
   /// Ends a step by advancing repairs, handling storage completions and starting new disk jobs.
   private mutating func finishStep() {
-    isStarting = false
     if space.bytesUntilCheck <= 0 { checkSpace() }
-    advanceRepairs()
-    var job = engine.nextJob(.writer, now: now)
+    if core.roleKind != .halted {
+      if let event = repairer.advanceSnapshotRepair(&state) { step(event) }
+      if let request = repairer.advance(&state) { perform(request) }
+    }
+    var job = state.engine.nextJob(.writer, now: now)
     // Asking for a writer job can itself complete or fail a request, so poll the engine again after
     // each such call.
-    while handleDeferredEvent() || pollStorage() { job = job ?? engine.nextJob(.writer, now: now) }
-    if let job { effects.append(.execute(.writer, job)) }
-    updateWatermarkHints()
-    if let job = engine.nextJob(.background, now: now) {
-      effects.append(.execute(.background, job))
+    while handleDeferredEvent() || pollStorage() {
+      job = job ?? state.engine.nextJob(.writer, now: now)
     }
-    if let job = snapshotLane.nextJob() { effects.append(.execute(.snapshots, job)) }
+    if let job { state.effects.append(.execute(.writer, job)) }
+    updateWatermarkHints()
+    if let job = state.engine.nextJob(.background, now: now) {
+      state.effects.append(.execute(.background, job))
+    }
+    if let job = state.snapshotLane.nextJob() { state.effects.append(.execute(.snapshots, job)) }
     if let halt = pendingHalt, engine.durableTicket >= halt.ticket || engine.poison != nil {
       pendingHalt = nil
-      effects.append(.halt(halt.reason))
+      state.effects.append(.halt(halt.reason))
     }
     // A storage failure also ends the shutdown, because a clean close is no longer possible.
     if isClosing, engine.isClosed || engine.poison != nil || hasSyncFailed {
       isClosing = false
-      effects.append(.closed)
+      state.effects.append(.closed)
     }
     // Evict the entries that are durable and that the core no longer expects to be cached. Use the
     // core's durable index, because during a pending truncation the engine's durable index still
     // counts the old entries, whose replacements are not on disk yet.
-    entryCache.trim(before: min(core.tailFirstIndex, core.durableIndex + 1))
+    state.entryCache.trim(before: min(core.tailFirstIndex, core.durableIndex + 1))
   }
 
   /// Passes the commit hint and the size of the cluster to the engine.
@@ -285,11 +285,11 @@ package struct Node: ~Copyable {
     // deposed leader that lacks the committed entry, and would halt because of the hint.
     if isCommitHintOutdated, engine.hardState.term == core.term, let commit = core.durableCommit {
       isCommitHintOutdated = false
-      engine.setCommitHint(commit, now: now)
+      state.engine.setCommitHint(commit, now: now)
     }
-    if countedConfiguration != core.configurationIndex, !mayHaveOutdatedConfiguration {
+    if countedConfiguration != core.configurationIndex, !core.mayHaveOutdatedConfiguration {
       countedConfiguration = core.configurationIndex
-      engine.setMemberCount(core.incarnation(of: id) == incarnation ? core.memberCount : 0)
+      state.engine.setMemberCount(core.incarnation(of: id) == incarnation ? core.memberCount : 0)
     }
   }
 
@@ -305,12 +305,12 @@ package struct Node: ~Copyable {
   private mutating func close() {
     step(.stop(.closed))
     diskFull = nil
-    guard !hasSyncFailed else { return effects.append(.closed) }
+    guard !hasSyncFailed else { return state.effects.append(.closed) }
     do throws(LogError) {
-      _ = try engine.close()
+      _ = try state.engine.close()
       isClosing = true
     } catch {
-      effects.append(.closed)
+      state.effects.append(.closed)
     }
   }
 
@@ -322,21 +322,20 @@ package struct Node: ~Copyable {
   /// out of date.
   private mutating func receive(_ packet: Packet, from incarnation: UID) {
     let peer = packet.envelope.from
-    if configurationRepair.isActive, mayHaveOutdatedConfiguration {
-      configurationRepair.recordContact(peer)
-    }
+    repairer.didHear(from: peer, state.core)
     if packet.envelope.message.requiresMatchingIncarnation, let known = core.incarnation(of: peer),
       known != incarnation
     {
-      report(.incarnationMismatch(peer, incarnation))
+      state.report(.incarnationMismatch(peer, incarnation))
       return
     }
     switch packet.envelope.message {
-    case .repair(let request): handleRepairRequest(request, from: peer)
-    case .repairReply(let reply): receive(reply, packet, from: incarnation)
+    case .repair(let request): repairer.serve(request, from: peer, &state)
+    case .repairReply(let reply):
+      perform(repairer.receive(reply, packet, from: incarnation, &state))
     default:
       step(.received(packet.envelope), with: .packet(packet))
-      if case .chunkReply(let reply) = packet.envelope.message { scrubSnapshotIfDeclined(reply) }
+      if case .chunkReply(let reply) = packet.envelope.message { repairer.receive(reply, &state) }
     }
   }
 
@@ -361,7 +360,7 @@ package struct Node: ~Copyable {
     let entries = PayloadBatch(payloads, kind: options.kind)
     if let reason = Self.rejectionReason(for: payloads, entryBytesMax: engine.options.entryBytesMax)
     {
-      effects.append(.resolve(id, .rejected(reason)))
+      state.effects.append(.resolve(id, .rejected(reason)))
       return
     }
     var proposal = Proposal(
@@ -374,16 +373,20 @@ package struct Node: ~Copyable {
 
   private mutating func fetchCompleted(_ fetch: FetchID, _ result: Result<[StoredBatch], LogError>)
   {
-    guard let pending = fetches.finish(fetch) else { return }
+    guard let pending = state.fetches.finish(fetch) else { return }
     if case .failure(let error) = result, !error.isTransient || pending.peer == id {
-      entryUnreadable(pending.first, isRequired: false)
+      perform(repairer.entryUnreadable(pending.first, isRequired: false, state))
     }
     let batches = (try? result.get()) ?? []
     if pending.peer == id {
-      for batch in batches { loadConfigurations(from: batch) }
+      for batch in batches {
+        if let event = ConfigurationRepair.event(forRepaired: batch, core) { step(event) }
+      }
       return
     }
-    if let peer = pending.peer { return sendRepairReply(pending.first, with: batches, to: peer) }
+    if let peer = pending.peer {
+      return repairer.sendReply(pending.first, with: batches, to: peer, &state)
+    }
     // After a short or failed read, the core gets the remaining entries from another source or
     // retries on the follower's next reply.
     step(
@@ -413,6 +416,8 @@ extension Node {
   package var firstIndex: LogIndex { engine.firstIndex }
   /// The last index covered by the newest snapshot, or `nil` if there is no snapshot.
   package var snapshotIndex: LogIndex? { snapshots.newest?.position.index }
+  /// The name of the newest snapshot, which may be the initial snapshot at index 0.
+  package var snapshotName: SnapshotName? { snapshots.newest?.name }
   /// The storage failure that left the state of the disk unknown, if there was one.
   package var diskFault: HaltReason? {
     if let poison = engine.poison { return .storage(poison.message) }
@@ -424,6 +429,10 @@ extension Node {
   package var isTakingSnapshot: Bool { snapshots.isTaking }
   /// Whether this node is a member of the cluster and has finished joining.
   package var isActiveMember: Bool { core.isActiveMember }
+  /// Whether this node has no peers.
+  package var isSoleMember: Bool { repairer.isSoleMember(core) }
+  /// The number of members in the active configuration.
+  package var memberCount: Int { core.memberCount }
   /// Returns the incarnation of a member in the active configuration, or `nil` for a non-member.
   package func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }
   /// The log index of the active configuration.

@@ -106,13 +106,14 @@ package struct OpenedNode: ~Copyable {
     }
     let core = RaftCore(recovered, options: raft, seed: seed, at: now)
     let store = SnapshotStore(newest: snapshot?.info, older: olderSnapshots)
-    let segments = segmentsToScrub
-    var node = Node(
-      core: core, engine: engine, snapshots: store, options: options, applied: applied,
-      seed: seed ^ 0x9E37_79B9_7F4A_7C15)
-    for segment in segments { node.segmentScrubber.enqueue(segment) }
-    if let cycle = options.scrubCycle { node.fileScrubber.start(cycle: cycle, at: now) }
-    return node
+    let nodeSeed = seed ^ 0x9E37_79B9_7F4A_7C15
+    let repairer = Repairer(
+      suspects: segmentsToScrub, cycle: options.scrubCycle, seed: nodeSeed, at: now)
+    let cache = EntryCache(after: engine.lastIndex)
+    let state = NodeState(
+      core: core, engine: engine, entryCache: cache, snapshots: store, applied: applied,
+      random: SplitMix64(seed: nodeSeed))
+    return Node(state, repairer: repairer, options: options)
   }
 
   /// The amount of the log that a node scrubs right after it starts.

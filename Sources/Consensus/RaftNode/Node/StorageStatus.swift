@@ -1,6 +1,7 @@
 public import LogFormat
 package import LogRecovery
 import LogStorage
+import Raft
 
 /// The disk usage and health of a node's log, for diagnostics.
 public struct StorageStatus: Hashable, Sendable {
@@ -47,8 +48,7 @@ extension Node {
           isSealed: segment.seal != nil)
       },
       bytes: engine.diskBytes, syncs: engine.syncCount,
-      isBlockedOnRepair: hasUnknownConfiguration
-        || segmentScrubber.suspects.contains { $0.missing?.last?.upperBound ?? 0 > applied },
+      isBlockedOnRepair: hasUnknownConfiguration || repairer.hasCorruptEntries(after: applied),
       isDiskFull: isDiskFull)
   }
 
@@ -56,6 +56,23 @@ extension Node {
   /// replacement.
   package func isRepairing(_ finding: Finding) -> Bool {
     if finding.verdict.severity >= .corrupt, lossRecord != nil || memberCount == 0 { return true }
-    return segmentScrubber.suspects.contains { $0.file == finding.file }
+    return repairer.isSuspect(file: finding.file)
+  }
+
+  /// Whether a scrub or repair is queued or in progress. Work that has already failed or timed out
+  /// once does not count, so that a client's scrub request does not wait for retries.
+  package var isScrubbingOrRepairing: Bool { repairer.isBusy }
+
+  /// Whether a scrub has found the entry to be corrupt and it has not been repaired yet.
+  package func isKnownCorrupt(_ index: LogIndex) -> Bool { repairer.isCorrupt(index) }
+
+  /// Whether unreadable entries may be configurations.
+  package var hasUnknownConfiguration: Bool { !core.unknownConfigurations.isEmpty }
+
+  /// The range from the first to the last unreadable entry that may be a configuration.
+  package var unknownConfigurationRange: ClosedRange<LogIndex>? {
+    let ranges = core.unknownConfigurations.ranges
+    guard let first = ranges.first, let last = ranges.last else { return nil }
+    return first.lowerBound...last.upperBound - 1
   }
 }

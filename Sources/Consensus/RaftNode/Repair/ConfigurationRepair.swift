@@ -1,122 +1,86 @@
 import LogBuffers
-package import LogFormat
-import LogIO
+import LogFormat
 import LogStorage
 import Raft
 
-/// The state of a node whose configuration may be out of date because of damage found at startup.
-struct ConfigurationRepair {
+/// Restores a configuration that may be out of date because of damage found at startup.
+struct ConfigurationRepair: ~Copyable {
   private static let contactsMax = 16
 
   /// Whether the configuration may still be out of date.
-  var isActive = true
+  private var isActive = true
   /// The most recent senders of messages. They may be members that this node does not know about.
   private(set) var contacts: [NodeID] = []
   /// The earliest time for the next request for the initial configuration.
-  var nextRequestTime = Duration.zero
+  private var nextRequestTime = Duration.zero
 
-  mutating func recordContact(_ peer: NodeID) {
-    if !contacts.contains(peer) { contacts = contacts.suffix(Self.contactsMax - 1) + [peer] }
-  }
-}
-
-extension Node {
-  /// Whether unreadable entries may be configurations.
-  package var hasUnknownConfiguration: Bool { !core.unknownConfigurations.isEmpty }
-
-  /// The range from the first to the last unreadable entry that may be a configuration.
-  package var unknownConfigurationRange: ClosedRange<LogIndex>? {
-    let ranges = core.unknownConfigurations.ranges
-    guard let first = ranges.first, let last = ranges.last else { return nil }
-    return first.lowerBound...last.upperBound - 1
-  }
-
-  /// The number of members in the active configuration.
-  package var memberCount: Int { core.memberCount }
-
-  /// Whether this node may have stored a configuration that it can no longer read.
-  var mayHaveOutdatedConfiguration: Bool {
-    hasUnknownConfiguration || core.lossRecord != nil || core.memberCount == 0
+  mutating func recordContact(_ peer: NodeID, _ core: borrowing RaftCore) {
+    guard isActive, core.mayHaveOutdatedConfiguration, !contacts.contains(peer) else { return }
+    contacts = contacts.suffix(Self.contactsMax - 1) + [peer]
   }
 
   /// Reads repaired entries that may be configurations, or requests a lost initial configuration.
-  mutating func advanceConfigurationRepair() {
-    guard mayHaveOutdatedConfiguration else {
+  mutating func advance(_ segments: borrowing SegmentScrubber, _ node: inout NodeState) {
+    // Truncation can remove the only configuration that this node has.
+    if node.core.memberCount == 0 { isActive = true }
+    guard isActive else { return }
+    guard node.core.mayHaveOutdatedConfiguration else {
       // Without a snapshot, truncating an uncommitted configuration can leave the node with none.
-      let mayLoseConfiguration = snapshots.newest == nil && core.configurationIndex > commitIndex
-      configurationRepair = ConfigurationRepair(isActive: mayLoseConfiguration)
+      isActive =
+        node.snapshots.newest == nil && node.core.configurationIndex > node.core.commitIndex
+      (contacts, nextRequestTime) = ([], .zero)
       return
     }
-    if let range = core.unknownConfigurations.ranges.first {
-      guard let segment = engine.segment(containing: range.lowerBound),
-        !segmentScrubber.suspects.contains(where: { $0.segment == segment.uid }),
-        let source = entries(
-          from: range.lowerBound, through: range.upperBound - 1, bytesMax: Self.repairReplyBytesMax),
-        let fetch = fetches.beginRepair(for: id, from: range.lowerBound)
+    if let range = node.core.unknownConfigurations.ranges.first {
+      let (first, bytesMax) = (range.lowerBound, Repairer.readBytesMax)
+      guard let segment = node.engine.segment(containing: first), !segments.contains(segment.uid),
+        let source = node.entries(from: first, through: range.upperBound - 1, bytesMax: bytesMax),
+        let fetch = node.fetches.beginRepair(for: node.core.id, from: first)
       else { return }
-      effects.append(.fetch(fetch, source, bytesMax: Self.repairReplyBytesMax))
-    } else if core.memberCount == 0, configurationRepair.nextRequestTime <= now,
-      !configurationRepair.contacts.isEmpty
-    {
+      node.effects.append(.fetch(fetch, source, bytesMax: bytesMax))
+    } else if node.core.memberCount == 0, nextRequestTime <= node.now, !contacts.isEmpty {
       // The initial configuration is not a log entry, so replication would never restore it.
-      configurationRepair.nextRequestTime = now + .seconds(1)
-      for peer in configurationRepair.contacts {
-        send(.repair(RepairRequest(first: 0, last: 0)), to: peer)
-      }
+      nextRequestTime = node.now + .seconds(1)
+      for peer in contacts { node.send(.repair(RepairRequest(first: 0, last: 0)), to: peer) }
     }
   }
 
-  /// Passes the configurations in repaired entries to the core.
-  mutating func loadConfigurations(from stored: StoredBatch) {
-    guard hasUnknownConfiguration, let configurations = try? stored.configurations(),
+  /// Returns the event that passes the configurations in repaired entries to the core, if the core
+  /// may need them.
+  static func event(forRepaired stored: StoredBatch, _ core: borrowing RaftCore) -> Event? {
+    guard !core.unknownConfigurations.isEmpty, let configurations = try? stored.configurations(),
       let runs = try? stored.batch.termRuns(from: stored.indices.lowerBound),
       let slice = LogSlice(
         stored.indices, runs: TermRuns(runs.filter { stored.indices.contains($0.firstIndex) }),
         bytes: 0, configurations: configurations)
-    else { return }
-    step(.entriesRepaired(slice))
+    else { return nil }
+    return .entriesRepaired(slice)
   }
 
   /// Sends the initial configuration if it is still active. Otherwise, the peer will receive a
   /// later configuration with the log.
-  mutating func sendInitialConfiguration(to peer: NodeID) {
-    guard core.configurationIndex == 0, core.memberCount > 0 else { return }
+  static func sendInitialConfiguration(to peer: NodeID, _ node: inout NodeState) {
+    guard node.core.configurationIndex == 0, node.core.memberCount > 0 else { return }
     let entry = PayloadBatch(
-      [core.status.configuration.configuration.encoded], kind: .configuration)
-    let batch = entry.encoded(at: 1, term: 0, group: group, .none)
-    send(.repairReply(RepairReply(first: 0, compacted: 0)), [batch], to: peer)
+      [node.core.status.configuration.configuration.encoded], kind: .configuration)
+    let batch = entry.encoded(at: 1, term: 0, group: node.engine.group, .none)
+    node.send(.repairReply(RepairReply(first: 0, compacted: 0)), [batch], to: peer)
   }
 
   /// Stores the initial configuration as the snapshot at index 0, if this node was an initial
   /// member.
-  mutating func receiveInitialConfiguration(_ batches: [Batch]) {
-    guard core.memberCount == 0, snapshots.newest == nil, let batch = batches.first,
+  static func receiveInitialConfiguration(_ batches: [Batch], _ node: inout NodeState) {
+    guard node.core.memberCount == 0, node.snapshots.newest == nil, let batch = batches.first,
       let entry = try? StoredBatch(batch, batch.header.indices).configurations().first,
-      entry.configuration[id]?.incarnation == incarnation
+      entry.configuration[node.core.id]?.incarnation == node.engine.manifest.incarnation
     else { return }
-    writeInitialSnapshot(entry.configuration)
+    node.writeInitialSnapshot(entry.configuration)
   }
+}
 
-  /// Starts to write the snapshot at index 0, unless another snapshot is in progress.
-  mutating func writeInitialSnapshot(_ configuration: Configuration) {
-    guard !snapshots.isTaking, core.roleKind != .halted else { return }
-    let header = SnapshotHeader(
-      group: group, uid: UID(using: &random), name: SnapshotName(index: 0, term: 0),
-      configurationIndex: 0, configuration: configuration.encoded)
-    var writer = SnapshotWriter()
-    let steps = writer.begin(header) + writer.finish()
-    let info = SnapshotInfo(
-      position: LogPosition(),
-      configuration: ConfigurationEntry(index: 0, configuration: configuration), uid: header.uid,
-      bytes: writer.bytes)
-    snapshots.begin(info)
-    let staged = StagedSnapshot(info: info, origin: .local, file: SnapshotWriter.temporaryFileName)
-    snapshotLane.append(steps, for: .stageSnapshot(staged))
-  }
-
-  mutating func didPublishInitialSnapshot(_ info: SnapshotInfo) {
-    guard core.memberCount == 0 else { return }
-    step(.initialConfigurationRestored(info.configuration.configuration))
-    report(.repaired(file: info.name.description))
+extension RaftCore {
+  /// Whether this node may have stored a configuration that it can no longer read.
+  var mayHaveOutdatedConfiguration: Bool {
+    !unknownConfigurations.isEmpty || lossRecord != nil || memberCount == 0
   }
 }

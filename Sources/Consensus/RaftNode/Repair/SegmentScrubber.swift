@@ -9,11 +9,9 @@ import Raft
 ///
 /// Invariant: only one segment is scrubbed or repaired at a time. The entries fetched for a repair
 /// therefore occupy at most one segment's worth of memory.
-struct SegmentScrubber {
+struct SegmentScrubber: ~Copyable {
   /// The queued segments. If a segment is being processed, it is the first element.
   private(set) var suspects: [SuspectSegment] = []
-  /// A snapshot that has been verified since the latest corruption was found.
-  private(set) var verifiedSnapshot: UID?
   /// The period in which every segment is scrubbed once, or `nil` to disable periodic scrubs.
   private let cycle: Duration?
   private var nextScrubTime: Duration?
@@ -35,6 +33,8 @@ struct SegmentScrubber {
   /// The segment that is being scrubbed or repaired, if any.
   var current: SuspectSegment? { suspects.first.flatMap { $0.isIdle ? nil : $0 } }
 
+  func contains(_ segment: UID) -> Bool { suspects.contains { $0.segment == segment } }
+
   /// Moves the current segment, if there is one, to another stage of its repair.
   mutating func advance(to stage: SuspectSegment.Stage) {
     if current != nil { suspects[0].stage = stage }
@@ -47,13 +47,8 @@ struct SegmentScrubber {
   mutating func recordCorruption(missing: [ClosedRange<LogIndex>]) -> SuspectSegment? {
     guard let previous = current else { return nil }
     suspects[0].missing = missing
-    guard previous.missing == nil else { return nil }
-    verifiedSnapshot = nil
-    return suspects[0]
+    return previous.missing == nil ? suspects[0] : nil
   }
-
-  /// Records that a snapshot is intact, so that corrupt entries which it covers may be compacted.
-  mutating func didVerifySnapshot(_ uid: UID) { verifiedSnapshot = uid }
 
   /// Queues a segment for a scrub, unless it is already queued.
   ///

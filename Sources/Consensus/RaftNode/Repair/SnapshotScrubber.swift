@@ -8,7 +8,7 @@ import Raft
 ///
 /// Invariant: if the newest snapshot is found to be corrupt, its file is kept until it has been
 /// replaced, but it is no longer sent to peers and does not become the fallback snapshot.
-struct SnapshotScrubber {
+struct SnapshotScrubber: ~Copyable {
   private enum State {
     /// The next scrub is not due yet.
     case idle
@@ -21,6 +21,8 @@ struct SnapshotScrubber {
   /// How long to wait before repeating an inconclusive scrub or a request for a snapshot.
   private static let retryInterval = Duration.seconds(10)
 
+  /// A snapshot that has been verified since the latest corrupt segment was found.
+  var verifiedSnapshot: UID?
   private var state = State.idle
   /// The interval between scrubs, or `nil` to disable periodic scrubs.
   private let cycle: Duration?
@@ -94,51 +96,55 @@ struct SnapshotScrubber {
       info, attempts: isTaking ? attempts : attempts + 1, retryAt: now + Self.retryInterval)
     return !isTaking
   }
-}
 
-extension Node {
   /// Starts to verify the newest snapshot, unless it is being verified or is known to be corrupt.
-  mutating func scrubSnapshot() {
-    guard !snapshotScrubber.isBusy, snapshotScrubber.corruptSnapshot == nil else { return }
-    guard let newest = snapshots.newest else { return snapshotScrubber.becomeIdle(at: now) }
-    snapshotScrubber.beginScrub(of: newest)
-    effects.append(.verifySnapshot(file: newest.name.description, newest))
+  mutating func scrub(_ node: inout NodeState) {
+    guard !isBusy, corruptSnapshot == nil else { return }
+    guard let newest = node.snapshots.newest else { return becomeIdle(at: node.now) }
+    beginScrub(of: newest)
+    node.effects.append(.verifySnapshot(file: newest.name.description, newest))
   }
 
-  mutating func snapshotScrubbed(isValid: Bool?) {
-    guard let scrubbed = snapshotScrubber.current else { return }
-    guard let isValid else { return snapshotScrubber.postpone(at: now) }
-    if !isValid { snapshots.markCorrupt(scrubbed, on: &snapshotLane) }
+  mutating func didScrub(isValid: Bool?, _ node: inout NodeState) -> Event? {
+    guard let scrubbed = current else { return nil }
+    guard let isValid else {
+      postpone(at: node.now)
+      return nil
+    }
+    if !isValid { node.snapshots.markCorrupt(scrubbed, on: &node.snapshotLane) }
     // A newer snapshot may have been published during the scrub.
-    guard let newest = snapshots.newest, newest.uid == scrubbed.uid else {
-      return snapshotScrubber.becomeIdle(at: now)
+    guard let newest = node.snapshots.newest, newest.uid == scrubbed.uid else {
+      becomeIdle(at: node.now)
+      return nil
     }
     if isValid {
-      segmentScrubber.didVerifySnapshot(newest.uid)
-      snapshotScrubber.becomeIdle(at: now)
+      verifiedSnapshot = newest.uid
+      becomeIdle(at: node.now)
     } else {
-      snapshotScrubber.markCorrupt(newest, at: now)
-      step(.snapshotCorrupt(newest.uid))
-      report(
+      markCorrupt(newest, at: node.now)
+      node.report(
         .corrupt(
           file: newest.name.description, "the snapshot failed verification", missing: []))
     }
+    return isValid ? nil : .snapshotCorrupt(newest.uid)
   }
 
   /// Starts a periodic scrub if one is due, and advances the replacement of a corrupt snapshot.
-  mutating func advanceSnapshotScrub() {
-    if snapshotScrubber.isDue(at: now) { scrubSnapshot() }
-    guard let corrupt = snapshotScrubber.corruptSnapshot else { return }
-    if snapshots.newest?.uid != corrupt.uid {
-      snapshotScrubber.becomeIdle(at: now)
-      report(.repaired(file: corrupt.name.description))
+  mutating func advance(_ node: inout NodeState) -> Event? {
+    if isDue(at: node.now) { scrub(&node) }
+    guard let corrupt = corruptSnapshot else { return nil }
+    if node.snapshots.newest?.uid != corrupt.uid {
+      becomeIdle(at: node.now)
+      node.report(.repaired(file: corrupt.name.description))
       // Abort any transfers of the corrupt snapshot, so that the core sends the new one instead.
-      step(.fileUnavailable(corrupt.uid))
-    } else if snapshotScrubber.shouldRequestReplacement(at: now, isTaking: snapshots.isTaking) {
+      return .fileUnavailable(corrupt.uid)
+    } else if shouldRequestReplacement(at: node.now, isTaking: node.snapshots.isTaking) {
       if corrupt.position.index == 0 {
-        return writeInitialSnapshot(corrupt.configuration.configuration)
+        node.writeInitialSnapshot(corrupt.configuration.configuration)
+      } else {
+        node.effects.append(.captureSnapshot)
       }
-      effects.append(.captureSnapshot)
     }
+    return nil
   }
 }

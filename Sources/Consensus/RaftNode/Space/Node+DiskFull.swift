@@ -33,7 +33,7 @@ extension Node {
   mutating func handleDiskFull(_ failure: FailedRequests) {
     writes.markFailed(failure.tickets)
     if diskFull == nil {
-      report(.diskFull(failure.error))
+      state.report(.diskFull(failure.error))
       step(.hasSpace(false))
     }
     diskFull = .waiting(until: now + DiskFullState.retryInterval)
@@ -57,21 +57,24 @@ extension Node {
     let matchIndex = engineMatchIndex
     var lastTicket: Ticket?
     if engine.lastIndex > matchIndex {
-      lastTicket = submit { (engine) throws(LogError) in try engine.truncate(after: matchIndex) }
+      lastTicket = state.submit { (engine) throws(LogError) in
+        try engine.truncate(after: matchIndex)
+      }
     }
-    lastTicket = retryAdoption(after: matchIndex) ?? lastTicket
-    for stored in entryCache.batches(from: engine.lastIndex + 1, through: .max, bytesMax: .max)
-      ?? []
-    {
-      guard let batch = haltingOnCorruption({ () throws(FormatError) in try stored.trimmedBatch() })
-      else { return }
-      lastTicket = submit { (engine) throws(LogError) in
+    lastTicket = receiver.retryAdoption(after: matchIndex, &state) ?? lastTicket
+    let first = engine.lastIndex + 1
+    for stored in state.entryCache.batches(from: first, through: .max, bytesMax: .max) ?? [] {
+      let batch = state.haltingOnCorruption { () throws(FormatError) in try stored.trimmedBatch() }
+      guard let batch else { return }
+      lastTicket = state.submit { (engine) throws(LogError) in
         try engine.append(batch, from: stored.indices.lowerBound)
       }
     }
     // If there was nothing to resubmit, request a sync, so that the retry still has a ticket whose
     // completion ends the disk-full state.
-    if lastTicket == nil { lastTicket = submit { (engine) throws(LogError) in try engine.sync() } }
+    if lastTicket == nil {
+      lastTicket = state.submit { (engine) throws(LogError) in try engine.sync() }
+    }
     guard let lastTicket else { return }
     writes.markResubmitted(lastTicket)
     diskFull = .retrying(lastTicket)

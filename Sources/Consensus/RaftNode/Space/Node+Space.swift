@@ -38,7 +38,7 @@ extension Node {
 
   /// Whether the node is short of space, so that snapshots must not be throttled.
   package var isLowOnSpace: Bool {
-    space.isNearlyFull || space.needsSnapshot || hold.needsFreshSnapshot
+    space.isNearlyFull || space.needsSnapshot || sender.needsFreshSnapshot
       || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
   }
 
@@ -56,10 +56,10 @@ extension Node {
   /// upper bound for such a state machine. It counts as constant in size unless it has an estimate.
   var snapshotGrowthBytes: Int {
     guard schedule.policy.isAutomatic else { return 0 }
-    if hasRetainedEntries, let estimate = snapshotBytesEstimate {
+    if hasRetainedEntries, let estimate = retention.snapshotBytesEstimate {
       return max(0, min(estimate - (snapshots.newest?.bytes ?? 0), schedule.bytesSinceSnapshot))
     }
-    guard firstRetained == nil else { return 0 }
+    guard retention.firstIndex == nil else { return 0 }
     // The schedule misses the entries that were unapplied when the snapshot was captured. The log
     // counts those, but its first segment may also contain entries that the snapshot covers.
     let last = snapshots.newest?.position.index ?? 0
@@ -72,7 +72,9 @@ extension Node {
 
   /// False if the state is small and all entries since the last boundary are still retained.
   private var snapshotMayFreeSpace: Bool {
-    guard let firstRetained, let newest = snapshots.newest else { return true }
+    guard let firstRetained = retention.firstIndex, let newest = snapshots.newest else {
+      return true
+    }
     return firstRetained > newest.boundary.index + 1
       || newest.bytes > engine.options.initialSegmentBytes
   }
@@ -90,7 +92,7 @@ extension Node {
 
   /// Returns the space for a second copy of one segment, and of the data at the start of the next.
   private func relocationReserve(of limit: Int) -> Int {
-    guard firstRetained != nil, snapshotBytesEstimate != nil else { return 0 }
+    guard retention.firstIndex != nil, retention.snapshotBytesEstimate != nil else { return 0 }
     let segment = max(limit / 16, engine.options.initialSegmentBytes)
     return min(segment, engine.options.segmentBytes) + min(1 << 20, limit / 32)
   }
@@ -108,7 +110,7 @@ extension Node {
     let (newest, growth) = (snapshots.newest?.bytes ?? 0, snapshotGrowthBytes)
     let next = schedule.policy.isAutomatic ? newest + growth : 0
     // If the log is retained, the next snapshot may free nothing, and another one must still fit.
-    let current = firstRetained == nil ? newest : newest + growth
+    let current = retention.firstIndex == nil ? newest : newest + growth
     return SpaceBudget(
       limit: limit, needed: logOverheadBytes + liveLogBytes + current + next,
       used: fileBytes + next,
@@ -118,13 +120,12 @@ extension Node {
   /// The estimated size of the log and the published snapshots.
   private var fileBytes: Int { engine.diskBytes + (snapshots.newest?.bytes ?? 0) * snapshots.count }
 
-  /// Returns whether the node has space to keep the entries after `index`, and older snapshots of
-  /// `snapshotBytes`, in addition to the data that it needs itself.
-  func hasSpaceToKeep(entriesAfter index: LogIndex, snapshotBytes: Int) -> Bool {
-    let (quota, disk, live) = (quotaBudget, diskBudget, liveLogBytes)
-    let log = max(engine.bytes(after: index), live)
-    return engine.overheadBytes + log <= quota.limit - quota.margin / 4
-      && log - live + snapshotBytes <= disk.available - disk.margin
+  var spareSpace: SpareSpace {
+    let (quota, disk) = (quotaBudget, diskBudget)
+    return SpareSpace(
+      liveLogBytes: liveLogBytes,
+      logBytesMax: quota.limit - quota.margin / 4 - engine.overheadBytes,
+      diskBytes: disk.available - disk.margin)
   }
 
   // MARK: Checks
@@ -142,7 +143,7 @@ extension Node {
     updateNeedsSnapshot(quota: quota, disk: disk)
     limitPreallocation(quota: quota, disk: disk)
     reclaimSpace()
-    if isDiskFull || hold.isActive { space.deadline = now + SpaceState.checkInterval }
+    if isDiskFull || sender.isHolding { space.deadline = now + SpaceState.checkInterval }
   }
 
   private mutating func updateIsOverBudget(quota: SpaceBudget, disk: SpaceBudget) {
@@ -150,7 +151,8 @@ extension Node {
     let isQuotaFull = quota.isFull(wasFull: wasFull)
     space.isOverBudget = isQuotaFull || disk.isFull(wasFull: wasFull)
     if space.isOverBudget, !wasFull, diskFull == nil {
-      report(.diskFull(Self.error(exhausting: isQuotaFull ? quota : disk, isQuota: isQuotaFull)))
+      state.report(
+        .diskFull(Self.error(exhausting: isQuotaFull ? quota : disk, isQuota: isQuotaFull)))
     }
   }
 
@@ -165,7 +167,7 @@ extension Node {
       limit = max(1, min(available - space.bytesUntilCheck, Layout.entryBytesMax))
     }
     guard limit != space.growthLimit else { return }
-    if space.growthLimit == 0 { report(.diskSpaceAvailable) }
+    if space.growthLimit == 0 { state.report(.diskSpaceAvailable) }
     space.growthLimit = limit
     step(.growthLimit(limit))
   }
@@ -185,22 +187,23 @@ extension Node {
   private mutating func limitPreallocation(quota: SpaceBudget, disk: SpaceBudget) {
     if !isDiskFull, !snapshots.isTaking { space.isHeadroomReleased = false }
     if space.capacity != nil {
-      engine.setHeadroom(bytes: space.isHeadroomReleased || quota.isNearlyFull ? 0 : headroomBytes)
+      state.engine.setHeadroom(
+        bytes: space.isHeadroomReleased || quota.isNearlyFull ? 0 : headroomBytes)
     }
     // Retry a failed write with the smallest segment that holds it. Once space has returned, the
     // remaining writes share segments again, because each new segment takes several syncs.
     let mayBeShort = space.capacity == nil || disk.isNearlyFull || quota.isNearlyFull
     let needsSmallest = isWaitingForSpace || diskFull != nil && mayBeShort
     let divisor = disk.isNearlyFull ? 64 : 16
-    engine.limitSegments(toBytes: needsSmallest ? 0 : disk.limit / divisor)
+    state.engine.limitSegments(toBytes: needsSmallest ? 0 : disk.limit / divisor)
   }
 
   /// Compacts the log, and starts a snapshot if space or a lagging follower calls for one.
   private mutating func reclaimSpace() {
-    let wasHolding = hold.isActive
-    updateHold()
-    compactAsFarAsAllowed()
-    if space.needsSnapshot || wasHolding || hold.isActive { takeSnapshotIfDue() }
+    let wasHolding = sender.isHolding
+    sender.updateHold(within: spareSpace, bytesKept: schedule.policy.bytesKept, &state)
+    compact(on: .spaceCheck(isNearlyFull: space.isNearlyFull))
+    if space.needsSnapshot || wasHolding || sender.isHolding { takeSnapshotIfDue() }
   }
 
   private static func error(exhausting budget: SpaceBudget, isQuota: Bool) -> LogError {
@@ -219,8 +222,8 @@ extension Node {
   /// Gives all space that the log can spare to the snapshot that is about to be written.
   mutating func makeSpaceForSnapshot() {
     // Ending the active segment also spares a transfer from holding that segment's entries.
-    guard isDiskFull || diskBudget.isNearlyFull || hold.needsFreshSnapshot else { return }
-    engine.releaseUnusedSpace()
+    guard isDiskFull || diskBudget.isNearlyFull || sender.needsFreshSnapshot else { return }
+    state.engine.releaseUnusedSpace()
     releaseHeadroom()
   }
 

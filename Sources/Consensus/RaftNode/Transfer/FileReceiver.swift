@@ -1,6 +1,7 @@
 import LogBuffers
 import LogFormat
 import LogIO
+import LogRecovery
 import LogStorage
 import Raft
 
@@ -16,7 +17,7 @@ import Raft
 ///   unacknowledged data, so that limit also bounds the chunks in this node's memory.
 /// - The file of an accepted segment is kept until the log has adopted it or no longer needs it.
 /// - The state machine is restored from a snapshot only after the log has been durably reset.
-struct FileReceiver {
+struct FileReceiver: ~Copyable {
   /// A chunk reply, and the Raft write that must be durable before it is sent.
   struct Reply {
     var envelope: Envelope
@@ -46,7 +47,7 @@ struct FileReceiver {
   private var staged: IncomingSegment?
   /// A received segment that the core has accepted but the engine has not yet added to the log. Its
   /// entries cannot be read in the meantime, because they are not in the entry cache.
-  private(set) var adopting: VerifiedSegment?
+  private var adopting: VerifiedSegment?
   private var installation = Installation.idle
 
   // MARK: Chunks
@@ -122,20 +123,65 @@ struct FileReceiver {
     staged?.info.uid == uid ? staged.take() : nil
   }
 
+  /// Returns the metadata of a verified segment's entries, or `nil` if the log cannot adopt it.
+  ///
+  /// This is the case if its terms or configurations are invalid, or if the log already has a
+  /// segment with the same UID. A duplicate UID means that this node has a truncated copy of the
+  /// segment, or that the received file has the wrong UID.
+  func entries(of segment: VerifiedSegment, _ engine: borrowing LogEngine) -> LogSlice? {
+    let info = segment.info
+    guard engine.fileName(of: info.uid) == nil else { return nil }
+    var decoded: [ConfigurationEntry] = []
+    for entry in segment.configurations {
+      guard let configuration = try? Configuration(decoding: entry.payload.span) else { return nil }
+      decoded.append(ConfigurationEntry(index: entry.index, configuration: configuration))
+    }
+    return LogSlice(
+      info.previous.index + 1...info.last.index, runs: segment.termRuns, bytes: info.bytes,
+      configurations: decoded)
+  }
+
   /// Removes a segment's file after verification, unless the core has accepted the segment.
   func removeUnlessAdopting(_ segment: IncomingSegment, on lane: inout SnapshotLane) {
     if adopting?.info.uid != segment.info.uid { lane.remove(segment.fileName) }
   }
 
-  /// Records that the core has accepted a segment.
-  mutating func beginAdoption(of segment: VerifiedSegment) { adopting = segment }
+  var isAdopting: Bool { if case .some = adopting { true } else { false } }
 
-  /// Records that the segment's file now belongs to the log.
-  mutating func finishAdoption() { adopting = nil }
+  /// Adds a segment to the log after the core has accepted its entries.
+  ///
+  /// - Returns: The ticket of the request, or `nil` if it has to wait or the engine rejects it.
+  mutating func adopt(
+    _ segment: VerifiedSegment, _ append: Append, isWaitingForSpace: Bool, _ node: inout NodeState
+  ) -> Ticket? {
+    adopting = segment
+    node.entryCache.reset(after: append.entries.last)
+    guard !isWaitingForSpace else { return nil }
+    if append.truncates {
+      let previousIndex = append.entries.first - 1
+      node.submit { (engine) throws(LogError) in try engine.truncate(after: previousIndex) }
+    }
+    return node.submit { (engine) throws(LogError) in try engine.adopt(segment) }
+  }
 
-  /// Removes an accepted segment that a snapshot has superseded.
-  mutating func cancelAdoption(on lane: inout SnapshotLane) {
-    if let segment = adopting.take() { lane.remove(segment.fileName) }
+  /// Resubmits a segment that was waiting for disk space, and returns the request's ticket. Returns
+  /// `nil` if no such segment starts at `matchIndex + 1`, or if the engine rejects the request.
+  ///
+  /// `matchIndex` is the last index at which the engine's log matches the core's log.
+  func retryAdoption(after matchIndex: LogIndex, _ node: inout NodeState) -> Ticket? {
+    guard let segment = adopting, segment.info.previous.index == matchIndex else { return nil }
+    return node.submit { (engine) throws(LogError) in try engine.adopt(segment) }
+  }
+
+  /// Ends the adoption once the log contains the segment or a snapshot has superseded it.
+  mutating func endAdoptionIfDone(_ node: inout NodeState) {
+    guard let segment = adopting else { return }
+    if node.engine.fileName(of: segment.info.uid) != nil {
+      adopting = nil
+    } else if node.core.terms.firstIndex > segment.info.last.index {
+      adopting = nil
+      node.snapshotLane.remove(segment.fileName)
+    }
   }
 
   // MARK: Snapshots
@@ -150,19 +196,29 @@ struct FileReceiver {
   /// machine is being restored.
   var isInstalling: Bool { if case .idle = installation { false } else { true } }
 
-  /// Starts to install a published snapshot. `reset` is the engine request that resets the log.
-  mutating func beginInstallation(of info: SnapshotInfo, reset: Ticket) {
-    installation = .resettingLog(info, reset)
+  /// Starts to install a published snapshot by resetting the log to begin after its boundary.
+  mutating func install(_ info: SnapshotInfo, _ node: inout NodeState) {
+    let ticket = node.submit { (engine) throws(LogError) in
+      try engine.reset(after: info.boundary.index, term: info.boundary.term)
+    }
+    installation = ticket.map { .resettingLog(info, $0) } ?? .idle
   }
 
   /// Advances the installation to `restoring` if the log reset has become durable.
   ///
   /// - Returns: The snapshot to restore, or `nil` if this call did not advance the installation.
-  mutating func beginRestore(durableTicket: Ticket) -> SnapshotInfo? {
+  mutating func beginRestore(_ node: inout NodeState) -> SnapshotInfo? {
+    let durableTicket = node.engine.durableTicket
     guard case .resettingLog(let info, let reset) = installation, reset <= durableTicket else {
       return nil
     }
     installation = .restoring(info)
+    // If the log contains the snapshot's boundary, it keeps the entries after it.
+    if node.core.terms.contains(info.boundary) {
+      node.entryCache.trim(before: info.boundary.index + 1)
+    } else {
+      node.entryCache.reset(after: info.boundary.index)
+    }
     return info
   }
 

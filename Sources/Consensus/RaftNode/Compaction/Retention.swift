@@ -1,0 +1,36 @@
+import LogFormat
+import Raft
+
+/// Tracks the entries that the state machine retains.
+///
+/// Invariant: the log is compacted only through an index that some node's snapshot has as its
+/// boundary, or an earlier one. Freeing space therefore requires a snapshot.
+struct Retention {
+  /// The first index that the state machine retains, as it last reported or as its snapshot says.
+  private(set) var firstIndex: LogIndex?
+  /// See `NodeEvent.applied`.
+  private(set) var snapshotBytesEstimate: Int?
+  /// The last applied index at which `firstIndex` was set.
+  private var lastRetainingIndex: LogIndex = 0
+
+  mutating func didApply(through index: LogIndex, firstRetained: LogIndex?, snapshotBytes: Int?) {
+    if firstRetained != nil || firstIndex != nil { lastRetainingIndex = index }
+    (firstIndex, snapshotBytesEstimate) = (firstRetained, snapshotBytes)
+  }
+
+  mutating func didRestore(from snapshot: SnapshotInfo) {
+    guard snapshot.boundary != snapshot.position else { return }
+    (firstIndex, lastRetainingIndex) = (snapshot.boundary.index + 1, snapshot.position.index)
+  }
+
+  /// Returns whether the log has entries that the state machine retains or used to retain. Their
+  /// space is reclaimed promptly even if the state machine has released them all.
+  func hasEntries(in core: borrowing RaftCore) -> Bool {
+    firstIndex != nil || lastRetainingIndex >= core.terms.firstIndex
+  }
+
+  /// Returns the last applied index that the state machine does not need.
+  func releasedIndex(applied: LogIndex) -> LogIndex {
+    min(max(firstIndex ?? .max, 1) - 1, applied)
+  }
+}
