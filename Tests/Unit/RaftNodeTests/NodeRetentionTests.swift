@@ -97,6 +97,17 @@ import Testing
     #expect(fixture.node.status.compacted == 4)
   }
 
+  /// The core compacts on its own when a write fails, and the operator must still be warned.
+  @Test func failedWriteThatCompactsUnarchivedEntriesCountsAsOverrun() throws {
+    let fixture = try makeSoleVoter(retainingFrom: 5)
+    fixture.node.archiveHold.firstIndex = 1
+    fixture.node.archiveHold.bytesMax = .max
+    fixture.disk.capacity = 0
+    for _ in 0..<100 where !fixture.didReportDiskFull { _ = fixture.propose([Bytes("more")]) }
+    try #require(fixture.node.status.compacted == 4)
+    #expect(fixture.node.archiveHold.overruns == 1)
+  }
+
   @Test func boundaryNeverMovesBackward() throws {
     let fixture = try makeSoleVoter(retainingFrom: 30)
     fixture.firstRetained = 0

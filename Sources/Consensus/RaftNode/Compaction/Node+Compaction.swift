@@ -8,12 +8,7 @@ extension Node {
   mutating func compact(on occasion: Compactor.Occasion) {
     let newest = snapshots.newest
     let limits = limits(at: newest?.position.index ?? 0, boundary: newest?.boundary.index ?? 0)
-    guard let last = compactor.decide(on: occasion, limits) else { return }
-    if case .corruption = occasion {
-    } else if last >= limits.firstIndex {
-      archiveHold.didCompact(through: last)
-    }
-    step(.compact(through: last))
+    if let last = compactor.decide(on: occasion, limits) { step(.compact(through: last)) }
   }
 
   /// Passes a published local snapshot to the core, with the index through which to compact.
@@ -21,7 +16,6 @@ extension Node {
     let limits = limits(at: info.position.index, boundary: info.boundary.index)
     let fallback = state.fallbackSnapshot?.index ?? info.position.index
     let last = compactor.decide(on: .snapshot(fallback: fallback), limits) ?? 0
-    if last >= limits.firstIndex { archiveHold.didCompact(through: last) }
     step(.snapshotTaken(info, compactThrough: last))
   }
 

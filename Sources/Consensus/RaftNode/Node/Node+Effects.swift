@@ -36,6 +36,7 @@ extension Node {
     case .compact(let index):
       state.submit { (engine) throws(LogError) in try engine.compact(through: index) }
       state.snapshots.removeObsolete(logStart: index + 1, on: &state.snapshotLane)
+      archiveHold.didCompact(through: index)
     case .roleChanged(let role, let term, let leader):
       if leader != nil { repairer.peerBecameAvailable() }
       state.effects.append(.roleChanged(role, term, leader: leader))
