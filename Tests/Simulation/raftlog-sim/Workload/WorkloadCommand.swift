@@ -1,4 +1,5 @@
 import ArgumentParser
+import CLogPOSIX
 import RaftLog
 import RaftLogToolSupport
 import RaftSimulation
@@ -78,6 +79,9 @@ struct WorkloadCommand: ParsableCommand {
   }
 
   func run() throws {
+    StandardStreams.prepare()
+    // Each client needs a socket, and the default limit on open files is low.
+    _ = raftlog_raise_descriptor_limit()
     // Block the signals before any other thread starts, so that all threads inherit the mask.
     let signals = SignalSet.termination
     signals.block()
