@@ -126,13 +126,13 @@ let package = Package(
 
     module("Sources/Testing/SimulatedIO", "LogFormat", "LogIO", collections("HeapModule")),
     module("Sources/Testing/RaftLogTesting", "RaftLog", "SimulatedIO"),
-    module("Tests/Simulation/RaftSimulation", "RaftNode", "SimulatedIO"),
+    module("Sources/Tools/RaftLogToolSupport", "LogRecovery", arguments),
+    module("Tests/Simulation/RaftSimulation", "RaftNode", "SimulatedIO", "RaftLogToolSupport"),
     module(
       "Tests/Simulation/RuntimeSimulation", "RaftSimulation", "RaftLogTesting", "RESPServer",
       nio("NIOEmbedded")),
 
     cModule("Tests/Benchmarks/CLogProbe"),
-    module("Sources/Tools/RaftLogToolSupport", "LogRecovery", arguments),
     module("Sources/Tools/RaftClusterTools", "RaftLogToolSupport", "RaftTransport", "RESPCodec"),
     module("Sources/Tools/LogInspection", "RaftLogToolSupport", "RaftRuntime", "RESPKeyspace"),
     program("Sources/Tools/walinspect", "LogInspection"),

@@ -51,6 +51,8 @@ enum ClusterProgram {
       let kind = bytes[0] < 128 ? 0 : Int(bytes[0]) % CoreExplorer.actionKindCount
       return CoreExplorer.action(kind, operand(1), operand(5))
     }
-    if let violation = CoreExplorer(seed: input.seed, actions: actions).run() { fail(violation) }
+    if let violation = CoreExplorer(seed: input.seed, actions: actions).run().violation {
+      fail(violation)
+    }
   }
 }

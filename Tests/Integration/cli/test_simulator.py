@@ -1,4 +1,4 @@
-"""Seed selection and trace output of `raftlog-sim`."""
+"""Seed selection, coverage and trace output of `raftlog-sim`."""
 
 import json
 import re
@@ -17,6 +17,19 @@ CLUSTER_FIELDS = {"leader", "configurationIndex", "members", "joint"}
 def test_seeds_is_a_count_and_seed_is_a_value(option, seeds):
     output = quiet(run("raftlog-sim", "sectors", option, 2)).stdout
     assert set(re.findall(r"^seed (\d+),", output, re.MULTILINE)) == seeds
+
+
+@pytest.mark.parametrize("simulator", ["cluster", "runtime"])
+def test_a_short_search_fails_only_if_it_requires_coverage(simulator):
+    command = ["raftlog-sim", simulator, "--seed", 2, "--steps", 5]
+    assert "missing coverage" not in run(*command).stdout
+    assert run(*command, "--require-coverage", status=1).lines[-1].startswith("missing coverage: ")
+
+
+def test_storage_search_fails_if_it_tests_too_few_states():
+    run("raftlog-sim", "storage", "--states", 0, status=1)
+    command = ["raftlog-sim", "storage", "--seed", 1, "--sequences", 1, "--at-least", 10**9]
+    assert "--at-least" in run(*command, status=1).lines[-1]
 
 
 @pytest.fixture

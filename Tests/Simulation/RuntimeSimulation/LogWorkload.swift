@@ -5,7 +5,8 @@ import RaftLogTesting
 
 /// Clients that append to, trim and read a plain `ReplicatedLog`. Each entry has a unique number.
 ///
-/// A node reads entries from its own log, so a read also checks that it holds the retained range.
+/// Every read must return all acknowledged entries that no trim may have removed. A node reads
+/// entries from its own log, so a read also checks that it holds the retained range.
 final class LogWorkload: Workload, @unchecked Sendable {
   typealias Node = ReplicatedLog<UInt64>
 

@@ -99,7 +99,7 @@ extension RuntimeCluster {
 
   /// Starts a request that may fail but must complete, and counts `event` if it succeeds.
   private func request(
-    _ event: RuntimeRunResult.Event, _ body: @escaping @Sendable () async throws -> Void
+    _ event: RuntimeEvent, _ body: @escaping @Sendable () async throws -> Void
   ) {
     startTask("\(event) request") { [oracle] in
       do {

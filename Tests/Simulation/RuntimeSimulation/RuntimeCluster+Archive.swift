@@ -18,7 +18,7 @@ extension RuntimeCluster {
 
   /// Ends the store's faults. The archive must then reach the commit index.
   func checkArchive() throws {
-    guard let archive, oracle.result.violation == nil else { return }
+    guard let archive, oracle.isPassing else { return }
     archive.endFaults()
     startTask("archive check") { [self] in
       var commit: LogIndex = 0
@@ -38,6 +38,6 @@ extension RuntimeCluster {
     try waitForTasks()
     // A retention policy can commit entries at any time, and they may be archived first.
     try advance(to: nodes.now + .seconds(10)) { archive.checker.unappliedIndex == nil }
-    if oracle.result.violation == nil { archive.checker.checkContents() }
+    if oracle.isPassing { archive.checker.checkContents() }
   }
 }

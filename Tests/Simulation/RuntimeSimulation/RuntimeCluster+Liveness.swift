@@ -15,7 +15,7 @@ extension RuntimeCluster {
     try waitForTasks()
     startTask("convergence check") { [self] in
       let deadline = nodes.now + Self.livenessTimeout / 2
-      while oracle.result.violation == nil, let obstacle = await checkConvergence() {
+      while oracle.isPassing, let obstacle = await checkConvergence() {
         if nodes.now > deadline { oracle.recordViolation("no convergence: \(obstacle)") }
         await tasks.sleep(for: .milliseconds(100))
       }

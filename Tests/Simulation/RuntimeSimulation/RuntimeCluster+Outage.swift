@@ -22,7 +22,7 @@ extension RuntimeCluster {
     } into: {
       members = $0
     }
-    guard !members.isEmpty, oracle.result.violation == nil else { return }
+    guard !members.isEmpty, oracle.isPassing else { return }
     let victim = random.pick(members).id
     // A sole voter needs no network.
     let needsPeers = members.contains { $0.id != victim && $0.suffrage == .voter }

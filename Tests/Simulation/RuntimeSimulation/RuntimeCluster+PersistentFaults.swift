@@ -24,7 +24,7 @@ extension RuntimeCluster {
       }
     }
     try waitForTasks()
-    if oracle.result.violation == nil { try converge() }
+    if oracle.isPassing { try converge() }
   }
 
   /// Fills all disks and writes until the cluster refuses. Every member that has the committed
@@ -81,7 +81,7 @@ extension RuntimeCluster {
   /// Records `violation` unless `condition` becomes true within 20 seconds.
   func require(_ violation: String, _ condition: () async -> Bool) async {
     let deadline = nodes.now + .seconds(20)
-    while oracle.result.violation == nil, await !condition() {
+    while oracle.isPassing, await !condition() {
       if nodes.now > deadline { oracle.recordViolation(violation) }
       await tasks.sleep(for: .milliseconds(50))
     }

@@ -65,24 +65,24 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     }
     for action in actions {
       try advance(to: action.time)
-      guard oracle.result.violation == nil else { return }
+      guard oracle.isPassing else { return }
       try perform(action)
     }
     try advance(to: end)
     hasLoad = false
     try converge()
-    if oracle.result.violation == nil { try workload.checkIdleCluster(self) }
+    if oracle.isPassing { try workload.checkIdleCluster(self) }
     // An outage takes longer than the rest of the run, so most runs omit it.
     var random = self.random.split()
-    if oracle.result.violation == nil, random.oneIn(8) {
+    if oracle.isPassing, random.oneIn(8) {
       try checkOutage(&random)
       try converge()
     }
-    if let fault = plan.persistentFault, oracle.result.violation == nil {
+    if let fault = plan.persistentFault, oracle.isPassing {
       try checkProgress(under: fault)
     }
     try checkArchive()
-    if oracle.result.violation == nil { oracle.checkHistory() }
+    if oracle.isPassing { oracle.checkHistory() }
   }
 
   private func shutdown() {
@@ -108,7 +108,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   /// Runs the simulation until the clock reaches `time`, a violation occurs, or `isDone` returns
   /// true. Meanwhile, restarts each stopped node after a random delay.
   func advance(to time: Duration, orUntil isDone: () -> Bool = { false }) throws {
-    while nodes.now < time, oracle.result.violation == nil, !isDone() {
+    while nodes.now < time, oracle.isPassing, !isDone() {
       nodes.advance(by: min(.milliseconds(10), time - nodes.now))
       if let violation = world.protocolViolation { oracle.recordViolation(violation) }
       for node in nodes.nodes where !nodes.isUp(node) {

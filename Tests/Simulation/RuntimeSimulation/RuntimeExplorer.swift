@@ -1,22 +1,48 @@
 import LogFormat
+package import RaftSimulation
 
 /// Runs the production runtime with concurrent clients under random faults, and checks
 /// linearizability and liveness.
 ///
-/// The seed determines the entire run. With an odd seed, the nodes also archive continuously.
-package struct RuntimeExplorer {
+/// `RuntimeOracle` checks the clients' history and the elections, and each `Workload` checks its
+/// replies. No packet may violate the protocol, no node may fail unless its disk was full, and a
+/// leadership transfer may succeed only if its target was elected. After the last action, these
+/// methods of `RuntimeCluster` check liveness:
+///
+/// - `converge`: every request completes although clients have no timeouts, and every member
+///   becomes ready, accepts a write and returns the same state.
+/// - `checkOutage`, in one run of eight: a disabled member is not ready, and ends its requests.
+/// - `checkProgress`, in half of the runs: the cluster works under a fault that does not end.
+/// - `checkArchive`, with an odd seed: the archive reaches the commit index and can be restored.
+///
+/// The simulation does not corrupt disks. It does not run the TCP transport, the timeouts for slow
+/// clients or the `RAFT` administration commands.
+///
+/// To add a fault, add a case to `RuntimeAction.Kind` and implement it in `RuntimeCluster.perform`.
+/// Damage to the disk of a stopped node belongs in `RuntimeCluster.restart`. To add a workload,
+/// implement `Workload`, and add a `RuntimePlan.ClientKind` to the plan's random choice and to
+/// `perform` below. In both cases, count the effect with a new `RuntimeEvent`, which
+/// `--require-coverage` then demands. A new kind changes the runs of existing seeds, so check that
+/// the seeds of regression tests and mutants still reach their bugs.
+package struct RuntimeExplorer: Explorer {
   package static let defaultSteps = 20
+  package static var events: KeyValuePairs<String, [any SimulationEvent]> {
+    ["coverage": RuntimeEvent.allCases]
+  }
 
   package let plan: RuntimePlan
   package let actions: [RuntimeAction]
   private let clusterSeed: UInt64
+  private let trace: ((String) -> Void)?
 
   /// Prepares a run with `steps` actions before the liveness phase. The seed selects the kind of
-  /// the clients, unless `clientKind` is set. Runs with an odd seed archive their log.
+  /// the clients, unless `clientKind` is set. Runs with an odd seed archive their log. `run`
+  /// passes a description of each event to `trace`.
   package init(
     seed: UInt64, steps: Int = defaultSteps, clientKind: RuntimePlan.ClientKind? = nil,
-    alwaysArchives: Bool = false
+    alwaysArchives: Bool = false, trace: ((String) -> Void)? = nil
   ) {
+    self.trace = trace
     var random = SplitMix64(seed: seed)
     plan = RuntimePlan(
       &random, clientKind: clientKind, archives: alwaysArchives || !seed.isMultiple(of: 2))
@@ -28,14 +54,23 @@ package struct RuntimeExplorer {
     }
   }
 
-  /// Performs all actions or a subset of them, and passes a description of each event to `trace`.
-  package func run(_ subset: [RuntimeAction]? = nil, trace: ((String) -> Void)? = nil)
-    -> RuntimeRunResult
-  {
-    let oracle = RuntimeOracle(seed: clusterSeed, trace: trace)
+  package var summary: String { plan.summary }
+
+  package func run() -> RunResult<RuntimeAction> { perform(actions, trace: trace, log: nil) }
+
+  package func replay(_ subset: [RuntimeAction], log: ((String) -> Void)?) -> RunResult<
+    RuntimeAction
+  > {
+    perform(subset, trace: nil, log: log)
+  }
+
+  private func perform(
+    _ subset: [RuntimeAction], trace: ((String) -> Void)?, log: ((String) -> Void)?
+  ) -> RunResult<RuntimeAction> {
+    let oracle = RuntimeOracle(seed: clusterSeed, actions: subset, trace: trace, actionLog: log)
     func run<Clients: Workload>(_ workload: Clients) throws {
       try RuntimeCluster(plan, workload, oracle, seed: ~clusterSeed)
-        .run(subset ?? actions, until: actions.last?.time ?? .zero)
+        .run(subset, until: actions.last?.time ?? .zero)
     }
     do {
       switch plan.clientKind {
@@ -50,16 +85,5 @@ package struct RuntimeExplorer {
       oracle.recordViolation("a node failed to start: \(error)")
     }
     return oracle.result
-  }
-
-  /// Shrinks a failing run by removing the actions that are not needed for the failure.
-  package func shrunk() -> [RuntimeAction] {
-    var kept = actions
-    for index in actions.indices.reversed() {
-      var candidate = kept
-      candidate.remove(at: index)
-      if run(candidate).violation != nil { kept = candidate }
-    }
-    return kept
   }
 }

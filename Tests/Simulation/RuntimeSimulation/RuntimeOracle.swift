@@ -7,6 +7,11 @@ import RaftSimulation
 typealias Moment = UInt64
 
 /// Observes the elections and the client operations of a run, and records the first violation.
+///
+/// - The history is linearizable. A write with an unknown outcome takes effect at most once, and a
+///   rejected write never does. The commands of one pipeline count as concurrent, so their order is
+///   not checked.
+/// - Each term has at most one leader.
 final class RuntimeOracle: @unchecked Sendable {
   /// An operation on one register.
   struct Call {
@@ -28,7 +33,8 @@ final class RuntimeOracle: @unchecked Sendable {
   private static let unresolvedWritesMax = 6
 
   let world: SimulatedWorld
-  private(set) var result = RuntimeRunResult()
+  /// The trace hash covers the times of the traced events and the values that clients observed.
+  private(set) var result: RunResult<RuntimeAction>
   private(set) var leaders: [Term: NodeID] = [:]
   /// The error of each node's wall clock in milliseconds, if the workload has set one.
   var clockErrors: [NodeID: Int] = [:]
@@ -40,6 +46,7 @@ final class RuntimeOracle: @unchecked Sendable {
   /// The last time at which a node installed a snapshot or ran out of space, in nanoseconds.
   private var lastPinOverride: UInt64?
   private let trace: ((String) -> Void)?
+  private let actionLog: ((String) -> Void)?
   private var history: [LinearizabilityChecker<RegisterModel>.Operation] = []
   /// A logical clock that advances whenever an operation begins or ends. It orders these events
   /// even if they occur at the same simulated time.
@@ -48,9 +55,14 @@ final class RuntimeOracle: @unchecked Sendable {
   /// The number of writes that are pending or have an unknown outcome, indexed by key.
   private var unresolvedWrites = [0, 0, 0]
 
-  init(seed: UInt64, trace: ((String) -> Void)?) {
+  init(
+    seed: UInt64, actions: [RuntimeAction], trace: ((String) -> Void)?,
+    actionLog: ((String) -> Void)?
+  ) {
     world = SimulatedWorld(seed: seed)
+    result = RunResult(actions: actions)
     self.trace = trace
+    self.actionLog = actionLog
   }
 
   /// All keys allocated so far, including those that the clients no longer use.
@@ -61,7 +73,10 @@ final class RuntimeOracle: @unchecked Sendable {
   /// Whether a node may just have compacted pinned entries, so that a read of records may fail.
   var mayOverridePins: Bool { lastPinOverride.map { world.now < $0 + 1_000_000_000 } ?? false }
 
-  func count(_ event: RuntimeRunResult.Event) { result.counts[event, default: 0] += 1 }
+  /// Whether the run has had no violation so far.
+  var isPassing: Bool { result.violation == nil }
+
+  func count(_ event: RuntimeEvent) { result.counts[event] += 1 }
 
   func note(_ description: @autoclosure () -> String) {
     hash(world.now)
@@ -74,11 +89,11 @@ final class RuntimeOracle: @unchecked Sendable {
 
   func recordAction(_ description: String) {
     note(description)
-    result.actionLog.append("\(timestamp): \(description)")
+    actionLog?("\(timestamp): \(description)")
   }
 
   func recordViolation(_ description: String) {
-    if result.violation == nil { result.violation = "at \(timestamp): \(description)" }
+    if isPassing { result.violation = "at \(timestamp): \(description)" }
   }
 
   // MARK: Client operations

@@ -12,36 +12,28 @@ struct FlipsCommand: ParsableCommand {
       separately. The default seed is 1.
       """)
 
-  @OptionGroup var seedOptions: SeedOptions
+  @OptionGroup var options: SearchOptions
 
   func run() throws {
-    var failures = 0
-    for seed in seedOptions.range(defaultLast: 1) {
+    let search = options.search(defaultLast: 1)
+    try search.run { seed, _ in
       for stop in StopKind.allCases {
+        func printReport(_ report: FlipReport, _ cases: String) {
+          search.printLine(
+            "seed \(seed), \(stop.rawValue) stop: \(cases), \(report.failures.count) failures; "
+              + describeVerdicts(report.verdicts))
+          search.report(failures: report.failures, of: seed)
+        }
         var explorer = try FlipExplorer(stop: stop, seed: seed)
         explorer.flipAll()
         explorer.truncateAll()
         let flips = explorer.report
-        failures += printReport(
-          flips,
-          "seed \(seed), \(stop.rawValue) stop: \(flips.bytes) bytes flipped, "
-            + "\(flips.lengths) truncations")
+        printReport(flips, "\(flips.bytes) bytes flipped, \(flips.lengths) truncations")
         explorer = try FlipExplorer(misdirecting: stop, seed: seed)
         explorer.misdirectAll()
-        let pages = explorer.report
-        failures += printReport(
-          pages, "seed \(seed), \(stop.rawValue) stop: \(pages.pages) misdirected pages")
+        printReport(explorer.report, "\(explorer.report.pages) misdirected pages")
       }
     }
-    if failures > 0 { throw ExitCode(1) }
-  }
-
-  /// Prints a report and returns the number of failures.
-  private func printReport(_ report: FlipReport, _ title: String) -> Int {
-    let verdicts = report.verdicts.sorted { $0.key < $1.key }.map { "@\($0.key) \($0.value)" }
-    print(
-      "\(title), \(report.failures.count) failures; verdicts: " + verdicts.joined(separator: ", "))
-    for failure in report.failures { print("FOUND \(failure)") }
-    return report.failures.count
+    try search.finish()
   }
 }

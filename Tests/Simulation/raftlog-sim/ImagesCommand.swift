@@ -33,7 +33,7 @@ struct ImagesCommand: ParsableCommand {
   var count = 200
 
   func validate() throws {
-    guard every >= 1 else { throw ValidationError("--every must be at least 1, got \(every).") }
+    try requireAtLeastOne(every, "--every")
     guard (1...99_999).contains(count) else {
       throw ValidationError("--count must be between 1 and 99999, got \(count).")
     }

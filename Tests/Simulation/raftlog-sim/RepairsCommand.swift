@@ -1,5 +1,6 @@
 import ArgumentParser
 import RaftSimulation
+import Synchronization
 
 /// The `raftlog-sim repairs` command, which runs `RepairExplorer` for each seed.
 struct RepairsCommand: ParsableCommand {
@@ -12,7 +13,7 @@ struct RepairsCommand: ParsableCommand {
       open and contain every entry that an uninterrupted repair keeps. The default seeds are 1-20.
       """)
 
-  @OptionGroup var seedOptions: SeedOptions
+  @OptionGroup var options: SearchOptions
 
   @Option(help: "The number of corruptions to test per seed.")
   var corruptions = 6
@@ -21,30 +22,28 @@ struct RepairsCommand: ParsableCommand {
   var images = 8
 
   func validate() throws {
-    guard corruptions >= 1, images >= 1 else {
-      throw ValidationError("--corruptions and --images must be at least 1.")
-    }
+    try requireAtLeastOne(corruptions, "--corruptions")
+    try requireAtLeastOne(images, "--images")
   }
 
   func run() throws {
-    var total = RepairReport()
-    for seed in seedOptions.range(defaultLast: 20) where total.failures.count < 5 {
+    let search = options.search(defaultLast: 20)
+    let sum = Mutex(RepairReport())
+    try search.run { seed, _ in
       var explorer = RepairExplorer(seed: seed, imagesPerPoint: images)
       explorer.explore(corruptions: corruptions)
-      total.add(explorer.report)
+      sum.withLock { $0.add(explorer.report) }
+      search.report(failures: explorer.report.failures, of: seed)
     }
-    for failure in total.failures { print("FOUND \(failure)") }
-    print("repairs             \(total.repairs)")
-    print("  with data loss    \(total.repairsWithLoss)")
-    print("torn tails          \(total.tornTails)")
-    print("  ranges zeroed     \(total.corruptionsBeforeTornTail)")
-    print("crash points        \(total.crashPoints)")
-    print("crash states        \(total.images)")
-    print("  needing repair    \(total.unrepairedImages)")
-    print("failures            \(total.failures.count)")
-    for (verdict, count) in total.verdicts.sorted(by: { $0.key < $1.key }) {
-      print("verdict @\(verdict)          \(count)")
-    }
-    guard total.failures.isEmpty else { throw ExitCode(1) }
+    let total = sum.withLock { $0 }
+    search.printRow("repairs", total.repairs)
+    search.printRow("  with data loss", total.repairsWithLoss)
+    search.printRow("torn tails", total.tornTails)
+    search.printRow("  ranges zeroed", total.corruptionsBeforeTornTail)
+    search.printRow("crash points", total.crashPoints)
+    search.printRow("crash states", total.images)
+    search.printRow("  needing repair", total.unrepairedImages)
+    search.printLine(describeVerdicts(total.verdicts))
+    try search.finish()
   }
 }

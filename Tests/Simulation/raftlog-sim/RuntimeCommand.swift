@@ -1,6 +1,6 @@
 import ArgumentParser
+import RaftSimulation
 import RuntimeSimulation
-import Synchronization
 
 extension RuntimePlan.ClientKind: ExpressibleByArgument {}
 
@@ -13,11 +13,10 @@ struct RuntimeCommand: ParsableCommand {
       Runs the production event loop, handshakes, embedding API and Redis server on simulated \
       hosts, and checks that the history of concurrent clients is linearizable. Each run ends with \
       a liveness phase, in which faults stop, all requests must complete and all members must \
-      converge. A failing run prints its seed and a reduced list of actions that still fails. The \
-      default seeds are 1-1000.
+      converge. \(ExplorerOptions.discussion)
       """)
 
-  @OptionGroup var seedOptions: SeedOptions
+  @OptionGroup var options: ExplorerOptions
 
   @Option(help: "The number of faults and administrative requests per run.")
   var steps = RuntimeExplorer.defaultSteps
@@ -28,12 +27,6 @@ struct RuntimeCommand: ParsableCommand {
   @Flag(help: "Archive to a faulty store in all runs. By default, runs with an odd seed do.")
   var archive = false
 
-  @Option(help: "The number of worker threads.")
-  var threads = 2
-
-  @Flag(inversion: .prefixedNo, help: "Reduce each failing run to a shorter list of actions.")
-  var shrink = true
-
   @Flag(help: "Fail if one of the reported events never occurred.")
   var requireCoverage = false
 
@@ -41,52 +34,17 @@ struct RuntimeCommand: ParsableCommand {
   var trace = false
 
   func validate() throws {
-    guard steps >= 1 else { throw ValidationError("--steps must be at least 1.") }
-    guard !trace || seedOptions.seed != nil else {
-      throw ValidationError("--trace requires --seed.")
-    }
+    try options.check(steps: steps, trace: trace)
     guard !requireCoverage || clients == nil else {
       throw ValidationError("--require-coverage needs all kinds of clients; omit --clients.")
-    }
-    guard threads >= 1, threads <= 64 else {
-      throw ValidationError("--threads must be between 1 and 64, got \(threads).")
     }
   }
 
   func run() throws {
-    let totals = Mutex<[RuntimeRunResult.Event: Int]>([:])
-    let start = ContinuousClock.now
-    let search = try SeedSearch.run(seedOptions.range(defaultLast: 1000), threads: threads) {
-      seed in
-      let explorer = RuntimeExplorer(
-        seed: seed, steps: steps, clientKind: clients, alwaysArchives: archive)
-      let result = explorer.run(trace: trace ? { print($0) } : nil)
-      totals.withLock { $0.merge(result.counts, uniquingKeysWith: +) }
-      if let violation = result.violation { printFailure(violation, seed: seed, explorer) }
-      return (result.traceHash, result.violation != nil)
+    try options.explore(requiresCoverage: requireCoverage) { seed in
+      RuntimeExplorer(
+        seed: seed, steps: steps, clientKind: clients, alwaysArchives: archive,
+        trace: trace ? { print($0) } : nil)
     }
-    let (counts, events) = (totals.withLock { $0 }, RuntimeRunResult.Event.allCases)
-    let elapsed = max(ContinuousClock.now - start, .milliseconds(1))
-    SeedSearch.line("seeds", search.completed)
-    SeedSearch.line("seeds per minute", Int(Duration.seconds(60 * search.completed) / elapsed))
-    for event in events { SeedSearch.line(event.rawValue, counts[event] ?? 0) }
-    try search.printVerdict()
-    let missing = events.filter { counts[$0] == nil }.map(\.rawValue)
-    guard !requireCoverage || missing.isEmpty else {
-      print("missing coverage: \(missing.joined(separator: "; "))")
-      throw ExitCode(1)
-    }
-  }
-
-  private func printFailure(_ violation: String, seed: UInt64, _ explorer: RuntimeExplorer) {
-    var lines = ["FOUND seed \(seed): \(violation)", "  \(explorer.plan.summary)"]
-    if shrink {
-      let shrunk = explorer.shrunk()
-      lines.append("  reduced from \(explorer.actions.count) to \(shrunk.count) actions:")
-      let replay = explorer.run(shrunk)
-      lines.append("  \(replay.violation ?? "the failure did not reproduce")")
-      lines += replay.actionLog.map { "    \($0)" }
-    }
-    print(lines.joined(separator: "\n"))
   }
 }

@@ -12,11 +12,11 @@ struct SectorsCommand: ParsableCommand {
       unreadable sector in each of the two copies. The default seed is 1.
       """)
 
-  @OptionGroup var seedOptions: SeedOptions
+  @OptionGroup var options: SearchOptions
 
   func run() throws {
-    var failures = 0
-    for seed in seedOptions.range(defaultLast: 1) {
+    let search = options.search(defaultLast: 1)
+    try search.run { seed, _ in
       for stop in StopKind.allCases {
         for hasManyBatches in [false, true] {
           var explorer =
@@ -24,21 +24,16 @@ struct SectorsCommand: ParsableCommand {
             ? try SectorExplorer(manyBatches: stop, seed: seed)
             : try SectorExplorer(stop: stop, seed: seed)
           explorer.exploreAll()
-          failures += printReport(explorer.report, "seed \(seed), \(stop.rawValue) stop")
+          let report = explorer.report
+          search.printLine(
+            "seed \(seed), \(stop.rawValue) stop: \(report.sectors) sectors, "
+              + "\(report.files) files, \(report.reads) reads, "
+              + "\(report.successfulOpens) opens succeeded, \(report.failedOpens) opens refused, "
+              + "\(report.failures.count) failures; \(describeVerdicts(report.verdicts))")
+          search.report(failures: report.failures, of: seed)
         }
       }
     }
-    if failures > 0 { throw ExitCode(1) }
-  }
-
-  /// Prints a report and returns the number of failures.
-  private func printReport(_ report: SectorReport, _ title: String) -> Int {
-    let verdicts = report.verdicts.sorted { $0.key < $1.key }.map { "@\($0.key) \($0.value)" }
-    print(
-      "\(title): \(report.sectors) sectors, \(report.files) files, \(report.reads) reads, "
-        + "\(report.successfulOpens) opens succeeded, \(report.failedOpens) opens refused, "
-        + "\(report.failures.count) failures; verdicts: " + verdicts.joined(separator: ", "))
-    for failure in report.failures { print("FOUND \(failure)") }
-    return report.failures.count
+    try search.finish()
   }
 }

@@ -1,16 +1,7 @@
 import ArgumentParser
-import RaftLogToolSupport
 import RaftSimulation
 import SimulatedIO
 import Synchronization
-
-#if canImport(Darwin)
-  import Darwin
-#elseif canImport(Musl)
-  import Musl
-#else
-  import Glibc
-#endif
 
 /// The `raftlog-sim storage` command, which runs `StorageExplorer` for each seed.
 struct StorageCommand: ParsableCommand {
@@ -24,7 +15,7 @@ struct StorageCommand: ParsableCommand {
       The results for a seed do not depend on the number of threads. The default seeds are 1-20.
       """)
 
-  @OptionGroup var seedOptions: SeedOptions
+  @OptionGroup var options: SearchOptions
 
   @Flag(help: "Run every sequence of three operations instead of random sequences.")
   var exhaustive = false
@@ -44,132 +35,79 @@ struct StorageCommand: ParsableCommand {
   @Option(help: "Fail if fewer than this many distinct crash states were tested in total.")
   var atLeast = 0
 
-  @Option(help: "The number of worker threads.")
-  var threads = 2
-
   func validate() throws {
-    guard threads >= 1, threads <= 64 else {
-      throw ValidationError("--threads must be between 1 and 64, got \(threads).")
-    }
     guard !exhaustive || !faults else {
       throw ValidationError("--exhaustive and --faults are mutually exclusive.")
     }
     guard part == nil || exhaustive else {
       throw ValidationError("--part requires --exhaustive.")
     }
-    guard sequences >= 1 else {
-      throw ValidationError("--sequences must be at least 1, got \(sequences).")
-    }
+    try requireAtLeastOne(sequences, "--sequences")
   }
+
+  /// The number of explorers that share a seed's sequences. It is independent of the thread count
+  /// to keep results reproducible.
+  private var explorersPerSeed: Int { exhaustive ? 16 : 1 }
 
   func run() throws {
-    let seeds = seedOptions.range(defaultLast: 20)
+    let search = options.search(defaultLast: 20, partsPerSeed: explorersPerSeed)
     let total = Mutex(StorageReport())
-    let next = Mutex<WorkItem?>(WorkItem(seed: seeds.lowerBound, number: 0))
-    let clock = ContinuousClock()
-    let start = clock.now
-    let progress = StorageProgress(seeds: seeds)
-    try runThreads(threads) { _ in
-      while let item = next.withLock({ next in claimWorkItem(&next, seeds, total) }) {
-        let report = explore(item, progress)
-        total.withLock { sum in
-          sum.add(report)
-          progress.update(states: sum.images)
-        }
+    let finishedSequences = Atomic(0)
+    try search.run(until: { total.withLock { $0.images } >= states ?? .max }) { seed, number in
+      let explorer = StorageExplorer(seed: seed)
+      for sequence in sequenceNumbers(ofExplorer: number)
+      where explorer.report.failures.count < SeedSearch.failuresMax {
+        explore(sequence, with: explorer)
+        let finished = finishedSequences.add(1, ordering: .relaxed).newValue
+        let images = total.withLock { $0.images }
+        search.showProgress("seed \(seed), \(finished) sequences, \(images) states")
       }
+      total.withLock { $0.add(explorer.report) }
+      search.report(failures: explorer.report.failures, of: seed)
     }
-    progress.clear()
     let report = total.withLock { $0 }
-    printReport(report, elapsed: clock.now - start)
-    guard report.failures.isEmpty else { throw ExitCode(1) }
-    guard faults ? report.faults > 0 : report.sequences > 0 else {
-      print("no sequences or faults were tested")
-      throw ExitCode(1)
-    }
-    guard report.images >= atLeast else {
-      print("tested only \(report.images) distinct states; --at-least requires \(atLeast)")
-      throw ExitCode(1)
-    }
+    printReport(report, search)
+    try search.finish()
+    try search.require(
+      faults ? report.faults > 0 : report.sequences > 0, "no sequences or faults were tested")
+    try search.require(
+      report.images >= atLeast,
+      "tested only \(report.images) distinct states; --at-least requires \(atLeast)")
   }
 
-  /// A subset of one seed's sequences, run by its own explorer.
-  private struct WorkItem {
-    var seed: UInt64
-    var number: Int
+  private func sequenceNumbers(ofExplorer number: Int) -> any Sequence<Int> {
+    guard exhaustive else { return 0..<sequences }
+    return stride(from: number, to: StorageExplorer.sequencesOfThree, by: explorersPerSeed)
+      .filter { part?.contains($0 / explorersPerSeed) ?? true }
   }
 
-  /// The number of work items per seed. It is independent of the thread count to keep results
-  /// reproducible.
-  private var itemsPerSeed: Int { exhaustive ? 16 : 1 }
-
-  /// Returns the next work item, or `nil` if the worker should stop.
-  ///
-  /// The `--states` limit takes effect between seeds. The failure limit takes effect between items.
-  private func claimWorkItem(
-    _ next: inout WorkItem?, _ seeds: ClosedRange<UInt64>, _ total: borrowing Mutex<StorageReport>
-  ) -> WorkItem? {
-    guard let item = next else { return nil }
-    let (statesTested, failures) = total.withLock { ($0.images, $0.failures.count) }
-    if failures >= 5 { return nil }
-    if item.number == 0, let states, statesTested >= states { return nil }
-    if item.number + 1 < itemsPerSeed {
-      next = WorkItem(seed: item.seed, number: item.number + 1)
-    } else {
-      next = item.seed < seeds.upperBound ? WorkItem(seed: item.seed + 1, number: 0) : nil
-    }
-    return item
-  }
-
-  private func explore(_ item: WorkItem, _ progress: StorageProgress) -> StorageReport {
-    let explorer = StorageExplorer(seed: item.seed)
+  private func explore(_ sequence: Int, with explorer: StorageExplorer) {
     if exhaustive {
-      let part = part ?? SequenceShard.all
-      let count = StorageExplorer.sequencesOfThree
-      for number in stride(from: item.number, to: count, by: itemsPerSeed)
-      where part.contains(number / itemsPerSeed) {
-        explorer.explore(StorageExplorer.sequence(number))
-        progress.recordSequence(seed: item.seed)
-        if explorer.report.failures.count >= 5 { break }
-      }
+      explorer.explore(StorageExplorer.sequence(sequence))
     } else if faults {
-      for _ in 0..<sequences {
-        explorer.exploreFaults(explorer.randomSequence())
-        explorer.exploreFaults(explorer.randomSequence(), runsSerially: false)
-        explorer.exploreSpaceLimits(explorer.diskFillingSequence())
-        progress.recordSequence(seed: item.seed)
-        if explorer.report.failures.count >= 5 { break }
-      }
+      explorer.exploreFaults(explorer.randomSequence())
+      explorer.exploreFaults(explorer.randomSequence(), runsSerially: false)
+      explorer.exploreSpaceLimits(explorer.diskFillingSequence())
     } else {
-      for _ in 0..<sequences {
-        explorer.explore(explorer.randomSequence())
-        progress.recordSequence(seed: item.seed)
-        if explorer.report.failures.count >= 5 { break }
-      }
+      explorer.explore(explorer.randomSequence())
     }
-    return explorer.report
   }
 
-  private func printReport(_ report: StorageReport, elapsed: Duration) {
-    for failure in report.failures { print("FOUND \(failure)") }
-    let seconds = Double(elapsed.components.seconds) + Double(elapsed.components.attoseconds) / 1e18
-    print("sequences           \(report.sequences)")
-    print("crash points        \(report.crashPoints)")
-    print("distinct states     \(report.images)")
-    print("  during recovery   \(report.imagesDuringRecovery)")
+  private func printReport(_ report: StorageReport, _ search: SeedSearch) {
+    search.printRow("sequences", report.sequences)
+    search.printRow("crash points", report.crashPoints)
+    search.printRow("distinct states", report.images)
+    search.printRow("  during recovery", report.imagesDuringRecovery)
     for outcome in CrashOutcome.allCases {
-      let name = "  \(outcome)" + String(repeating: " ", count: max(0, 18 - outcome.rawValue.count))
-      print("\(name)\(report.crashOutcomes[outcome] ?? 0)")
+      search.printRow("  \(outcome)", report.crashOutcomes[outcome] ?? 0)
     }
-    print("compactions during truncation  \(report.compactionsDuringTruncation)")
-    print("injected I/O errors \(report.faults)")
-    print("  power-loss states \(report.faultImages)")
-    print("out-of-space errors \(report.outOfSpaceFailures)")
-    print("  appends resumed   \(report.appendsResumed)")
-    print("failures            \(report.failures.count)")
-    print("states per second   \(Int(Double(report.images) / max(seconds, 0.001)))")
-    for (verdict, count) in report.verdicts.sorted(by: { $0.key < $1.key }) {
-      print("verdict @\(verdict)          \(count)")
-    }
+    search.printRow("compactions during truncation", report.compactionsDuringTruncation)
+    search.printRow("injected I/O errors", report.faults)
+    search.printRow("  power-loss states", report.faultImages)
+    search.printRow("out-of-space errors", report.outOfSpaceFailures)
+    search.printRow("  appends resumed", report.appendsResumed)
+    search.printRow("states per second", Int(Double(report.images) / search.elapsedSeconds))
+    search.printLine(describeVerdicts(report.verdicts))
   }
 }
 
@@ -178,56 +116,14 @@ struct SequenceShard: ExpressibleByArgument {
   var number: Int
   var count: Int
 
-  static let all = SequenceShard(number: 1, count: 1)
-
-  init(number: Int, count: Int) {
-    self.number = number
-    self.count = count
-  }
-
   init?(argument: String) {
     let fields = argument.split(separator: "/", omittingEmptySubsequences: false)
     guard fields.count == 2, let number = Int(fields[0]), let count = Int(fields[1]),
       number >= 1, number <= count
     else { return nil }
-    self.init(number: number, count: count)
+    self.number = number
+    self.count = count
   }
 
   func contains(_ i: Int) -> Bool { i % count == number - 1 }
-}
-
-/// Shows a progress line if standard error is a terminal.
-private final class StorageProgress: Sendable {
-  private struct Counts {
-    var sequences = 0
-    var states = 0
-  }
-
-  private let seeds: ClosedRange<UInt64>
-  private let counts = Mutex(Counts())
-  private let isTerminal = isatty(STDERR_FILENO) == 1
-
-  init(seeds: ClosedRange<UInt64>) { self.seeds = seeds }
-
-  func recordSequence(seed: UInt64) {
-    counts.withLock { counts in
-      counts.sequences += 1
-      guard isTerminal else { return }
-      show(
-        "\r\u{1B}[Kseed \(seed) of \(seeds.lowerBound)-\(seeds.upperBound), "
-          + "\(counts.sequences) sequences, \(counts.states) states")
-    }
-  }
-
-  /// Updates the total number of distinct states after a work item finishes.
-  func update(states: Int) { counts.withLock { $0.states = states } }
-
-  func clear() {
-    if isTerminal { show("\r\u{1B}[K") }
-  }
-
-  private func show(_ text: String) {
-    let bytes = Array(text.utf8)
-    _ = unsafe bytes.withUnsafeBytes { unsafe write(STDERR_FILENO, $0.baseAddress, $0.count) }
-  }
 }

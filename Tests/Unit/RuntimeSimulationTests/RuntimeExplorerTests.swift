@@ -1,4 +1,5 @@
 import RaftLogToolSupport
+import RaftSimulation
 import RuntimeSimulation
 import Synchronization
 import Testing
@@ -6,9 +7,10 @@ import Testing
 @Suite struct RuntimeExplorerTests {
   /// Runs the simulation on a separate thread. The simulation acts as an executor for Swift tasks,
   /// so it should not run inside the test's task.
-  private func run(seed: UInt64, clients: RuntimePlan.ClientKind? = nil) throws -> RuntimeRunResult
-  {
-    let result = Mutex<RuntimeRunResult?>(nil)
+  private func run(seed: UInt64, clients: RuntimePlan.ClientKind? = nil) throws -> RunResult<
+    RuntimeAction
+  > {
+    let result = Mutex<RunResult<RuntimeAction>?>(nil)
     try runThreads(1) { _ in
       result.withLock { $0 = RuntimeExplorer(seed: seed, clientKind: clients).run() }
     }
@@ -36,6 +38,19 @@ import Testing
   /// In this run, the disk of a joining node is too slow for the writes of the convergence check.
   @Test func clusterConvergesWhileASlowNodeIsJoining() throws {
     #expect(try run(seed: 7156, clients: .redis).violation == nil)
+  }
+
+  @Test func replayRepeatsTheRunAndLogsItsActions() throws {
+    let first = try run(seed: 2)
+    let replayed = Mutex<(UInt64, Int)>((0, 0))
+    try runThreads(1) { _ in
+      var lines = 0
+      let result = RuntimeExplorer(seed: 2).replay(first.actions) { _ in lines += 1 }
+      replayed.withLock { $0 = (result.traceHash, lines) }
+    }
+    let (traceHash, lines) = replayed.withLock { $0 }
+    #expect(traceHash == first.traceHash)
+    #expect(lines >= RuntimeExplorer.defaultSteps)
   }
 
   @Test func seedDeterminesTheRun() throws {

@@ -7,6 +7,20 @@ import RaftNode
 /// A false belief reaches a client only if further faults follow at the right moment, so these
 /// checks find a bug in fewer runs. The oracle validates each acknowledgement when it is sent and
 /// keeps it as evidence. A later data loss therefore does not count against the leader.
+///
+/// - Acknowledgement: the follower's log is durable through that index, and matches the log of that
+///   term's leader.
+/// - Match index: the boot that the leader knows acknowledged that index in this term, after the
+///   follower was last added to the configuration.
+/// - Follower's verified index: its log matches the leader's through that index.
+/// - Follower's commit index: a leader has committed that entry.
+/// - Counted vote or pre-vote: the voter's configured incarnation granted it to this candidate for
+///   this term. A new leader has the votes of a quorum.
+/// - Confirmed read: the leader holds a lease, or a quorum has answered a heartbeat round that
+///   started in this term after the read arrived.
+/// - Lease: no voter that granted it would vote or campaign before it ends, even after a restart.
+///   The leader has not sent TimeoutNow, and no later term has a leader. Leases are compared in
+///   simulation time, so the check covers clock drift.
 final class BeliefOracle {
   /// The history of one term's leader. It outlives the leader, whose messages may be in flight.
   private final class Leadership {

@@ -105,11 +105,11 @@ extension Cluster {
       let end = time + 20_000_000
       while nextTime ?? .max < end, members.count(where: isSyncing) < 2 { processNextEvent() }
     }
-    let garbageCount = report.faultCounts[.garbage] ?? 0
+    let garbageCount = report[ClusterFault.garbage]
     for member in members {
       crash(member) { cutPower($0, weakDirectory: weakDirectory, withGarbage: withGarbage) }
     }
-    if report.faultCounts[.garbage] ?? 0 > garbageCount + 1 { report.reach(.garbageOnSeveralNodes) }
+    if report[ClusterFault.garbage] > garbageCount + 1 { report.reach(.garbageOnSeveralNodes) }
   }
 
   // MARK: Restart

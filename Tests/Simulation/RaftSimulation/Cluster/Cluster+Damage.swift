@@ -4,7 +4,18 @@ import RaftNode
 import SimulatedIO
 
 // Injects disk damage, and determines from the true state of all members whether the cluster must
-// recover from it without an operator.
+// recover from it without an operator. It must, except in these cases:
+//
+// - A destroyed entry has no intact copy on an available member, and there is no quorum of members
+//   that may campaign and whose logs do not contain the entry. A compacted entry counts as not
+//   contained. A member may not campaign if it has a loss record, or cannot repair an entry that
+//   may be a configuration.
+// - Justified loss records, lost configurations or replaced disks prevent an election.
+// - The only member of a cluster has lost data.
+//
+// Such a run must still be safe, and counts as blocked by data loss. The simulator does not inject
+// the faults that Durability.md lists as undetectable. It also does not resize or delete a file
+// that a running node writes to, or damage a snapshot that is being restored.
 extension Cluster {
   enum DamageScope {
     /// Any damage to any files.
@@ -223,7 +234,7 @@ extension Cluster {
       if round > 5, remaining.allSatisfy(hasIrreplaceableEntry) { break }
     }
     guard let member = remaining.first(where: { !hasIrreplaceableEntry($0) }), !needsOperator else {
-      if !remaining.isEmpty { report.blockedByDataLoss += 1 }
+      if !remaining.isEmpty { report.tally(.blockedByDataLoss) }
       return
     }
     oracle.recordViolation(

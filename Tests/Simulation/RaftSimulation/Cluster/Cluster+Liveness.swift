@@ -54,7 +54,7 @@ extension Cluster {
       }
     }
     if isBlockedByDataLoss {
-      report.blockedByDataLoss += 1
+      report.tally(.blockedByDataLoss)
       return
     }
     oracle.recordViolation(

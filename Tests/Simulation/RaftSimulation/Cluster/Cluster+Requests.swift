@@ -67,8 +67,8 @@ extension Cluster {
       oracle.checkCommitted(position)
     case .membershipChange:
       oracle.checkCommitted(position)
-      report.changes += 1
-    case .leadershipTransfer: report.changes += 1
+      report.tally(.changes)
+    case .leadershipTransfer: report.tally(.changes)
     }
   }
 

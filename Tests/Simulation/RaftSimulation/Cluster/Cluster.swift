@@ -37,7 +37,7 @@ final class Cluster {
   var network = SimulatedNetwork()
   var oracle = ClusterOracle()
   private lazy var beliefs = BeliefOracle(self)
-  var report = ClusterReport()
+  var report = EventCounts()
   var random: SplitMix64
   /// Whether faults are injected cluster-wide. This becomes `false` in the liveness phase.
   var faultsEnabled = true
@@ -149,7 +149,7 @@ final class Cluster {
       if let loss = member.lastDurable.entryLoss(in: member.durableLog) {
         handleEntryLoss(member, loss)
       }
-      report.starts += 1
+      report.tally(.starts)
       if isBehindSnapshot(member) { report.reach(.startedBehindSnapshot) }
       // Tell the node the highest term that its peers have seen from it, so that the node can
       // detect a loss of its hard state.
@@ -401,7 +401,7 @@ final class Cluster {
   private func handleRoleChange(_ role: RoleKind, _ term: Term, _ member: SimulatedMember) {
     switch role {
     case .leader:
-      report.elections += 1
+      report.tally(.elections)
       if isElectionForced {
         report.count(.forcedElection)
       }

@@ -3,23 +3,31 @@ import LogStorage
 import Raft
 import RaftNode
 
-/// The result of one simulation run.
-package struct ClusterRunResult: Sendable {
-  /// The time and description of the first violation, or `nil` if the run passed.
-  package var violation: String?
-  package var report: ClusterReport
-  /// A hash of every step. The same seed and step count produce the same hash on every platform.
-  package var traceHash: UInt64
-  package var actions: [ClusterAction]
-  /// One line of text per performed action. Only `ClusterExplorer.run(_:)` fills this in.
-  package var actionLog: [String] = []
-}
-
 /// Runs random requests and faults on a `Cluster` and checks safety and liveness.
 ///
-/// The seed determines the entire run.
-package struct ClusterExplorer {
-  package let seed: UInt64
+/// `ClusterOracle` and `BeliefOracle` check every step. The cluster itself also checks that:
+///
+/// - A restarted node has all of its durable entries, or a loss record that covers them.
+/// - A node sets a loss record only after a fault that justifies it (see `DamageAssessment`).
+/// - No node compacts an entry at or after the committed start index, or leads without one.
+/// - All data that a node reports as durable survives a power failure, which the cluster
+///   occasionally applies to a copy of the node's disk.
+///
+/// Each run ends with the liveness phase, `Cluster.converge`. In a third of the runs, a minority
+/// stays faulty during that phase. The cluster interprets the effects of `Node` itself, so that it
+/// can crash between two disk steps. Only `RuntimeExplorer` covers `NodeDriver`.
+///
+/// To add a fault, add a case and a weight to `ClusterAction.Kind`, and implement it in
+/// `Cluster.perform`. Count its effect with a new `ClusterFault` case, and check that
+/// `--require-coverage` still passes.
+package struct ClusterExplorer: Explorer {
+  package static var events: KeyValuePairs<String, [any SimulationEvent]> {
+    [
+      "totals": ClusterStatistic.allCases, "faults": ClusterFault.allCases,
+      "coverage": CoveragePoint.allCases,
+    ]
+  }
+
   package let plan: ClusterPlan
   /// The number of node steps before the liveness phase starts.
   package let steps: Int
@@ -30,15 +38,18 @@ package struct ClusterExplorer {
 
   package init(seed: UInt64, steps: Int) {
     var random = SplitMix64(seed: seed)
-    self.seed = seed
     self.steps = steps
     plan = ClusterPlan(&random)
     actionSeed = random.next()
     clusterSeed = random.next()
   }
 
+  package var summary: String { plan.summary }
+
+  package func run() -> RunResult<ClusterAction> { run(observer: nil) }
+
   /// Generates and performs random actions, reporting every node event to `observer`.
-  package func run(observer: ClusterObserver? = nil) -> ClusterRunResult {
+  package func run(observer: ClusterObserver?) -> RunResult<ClusterAction> {
     var random = SplitMix64(seed: actionSeed)
     let cluster = Cluster(plan, seed: clusterSeed, observer: observer)
     var actions: [ClusterAction] = []
@@ -51,51 +62,31 @@ package struct ClusterExplorer {
     return finish(cluster, actions)
   }
 
-  /// Replays the given actions on a new cluster with the same plan and seed.
-  package func run(_ actions: [ClusterAction]) -> ClusterRunResult {
+  package func replay(_ actions: [ClusterAction], log: ((String) -> Void)?) -> RunResult<
+    ClusterAction
+  > {
     let cluster = Cluster(plan, seed: clusterSeed)
-    var actionLog: [String] = []
     for action in actions where cluster.oracle.violation == nil && cluster.steps < steps {
       if cluster.needsOperator { break }
       cluster.advance(to: action.time, stepsMax: steps)
       let member = cluster.perform(action)
       let target = member.map { " node \($0.id)" } ?? ""
-      actionLog.append("\(action.time / 1_000_000) ms: \(action.kind)\(target)")
+      log?("\(action.time / 1_000_000) ms: \(action.kind)\(target)")
     }
-    var result = finish(cluster, actions)
-    result.actionLog = actionLog
-    return result
+    return finish(cluster, actions)
   }
 
-  private func finish(_ cluster: Cluster, _ actions: [ClusterAction]) -> ClusterRunResult {
+  private func finish(_ cluster: Cluster, _ actions: [ClusterAction]) -> RunResult<ClusterAction> {
     if cluster.oracle.violation == nil { cluster.converge() }
-    var report = cluster.report
-    report.seeds = 1
-    report.steps = cluster.steps
-    report.time = cluster.time
-    report.acknowledgements = cluster.oracle.acknowledgements
-    let violation = cluster.oracle.violation.map {
+    var result = RunResult(actions: actions)
+    result.violation = cluster.oracle.violation.map {
       "at \(cluster.time / 1_000_000) ms, step \(cluster.steps): \($0)"
     }
-    return ClusterRunResult(
-      violation: violation, report: report, traceHash: cluster.traceHash, actions: actions)
-  }
-
-  /// Shrinks a failing run by removing ever smaller ranges of actions for as long as it still
-  /// fails. The result is not necessarily minimal.
-  package func shrunk(_ actions: [ClusterAction]) -> [ClusterAction] {
-    var kept = actions
-    guard run(kept).violation != nil else { return kept }
-    var size = max(1, kept.count / 2)
-    while size >= 1 {
-      var start = 0
-      while start < kept.count {
-        var candidate = kept
-        candidate.removeSubrange(start..<min(start + size, kept.count))
-        if run(candidate).violation != nil { kept = candidate } else { start += size }
-      }
-      size /= 2
-    }
-    return kept
+    result.traceHash = cluster.traceHash
+    result.counts = cluster.report
+    result.counts.tally(.steps, cluster.steps)
+    result.counts.tally(.seconds, Int((cluster.time + 500_000_000) / 1_000_000_000))
+    result.counts.tally(.acknowledgements, cluster.oracle.acknowledgements)
+    return result
   }
 }

@@ -5,9 +5,15 @@ import RaftNode
 
 /// Checks cluster-wide safety properties after every step of every node.
 ///
-/// The properties are those in figure 3 of the Raft paper, plus durability, proposal atomicity,
-/// proposal conditions and read linearizability. The checks are incremental: the oracle remembers
-/// what it has verified instead of comparing entire logs after each step.
+/// - The safety properties in figure 3 of the Raft paper hold.
+/// - Committed entries are durable on a quorum, and no message precedes the write that it needs.
+/// - Acknowledged proposals match the applied entries.
+/// - No proposal appears in the log partially, twice, or after being rejected.
+/// - A conditional proposal commits only if the previous application entry has the expected index.
+/// - Reads are linearizable.
+///
+/// The checks are incremental: the oracle remembers what it has verified instead of comparing
+/// entire logs after each step.
 struct ClusterOracle {
   /// A description of the first violation, if any.
   private(set) var violation: String?

@@ -3,9 +3,8 @@ import LogStorage
 import Raft
 import RaftNode
 
-/// An effect of an injected fault. Reports count effects rather than injection attempts, and use
-/// the raw value as the label.
-package enum ClusterFault: String, Sendable, CaseIterable {
+/// An effect of an injected fault. Reports count effects rather than injection attempts.
+package enum ClusterFault: String, SimulationEvent, CaseIterable {
   case loss = "messages lost"
   case duplication = "messages duplicated"
   case reordering = "messages reordered"

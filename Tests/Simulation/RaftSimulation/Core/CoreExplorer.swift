@@ -28,9 +28,13 @@ package enum CoreAction: Hashable, Sendable {
 
 /// Runs random actions on a `CoreCluster` and checks safety and liveness.
 ///
-/// The seed determines the entire run. Every action is valid in every state, so a failing run can
-/// be shrunk by removing actions.
-package struct CoreExplorer {
+/// `CoreOracle` checks every step. `CoreNode` also checks that no term, vote or acknowledgement is
+/// sent before it is durable, that each request has one outcome, and that the core's own invariants
+/// hold. Each run ends with the liveness phase, `converge`.
+///
+/// To add a fault, add a case to `CoreAction`. Then update `actionKindCount`, `action`, `plan` and
+/// `execute`, and add a mutant that only the new fault detects.
+package struct CoreExplorer: Explorer {
   /// The cluster setup and action frequencies derived from a seed.
   package struct Plan {
     package var voters: Int
@@ -44,6 +48,7 @@ package struct CoreExplorer {
 
   /// The number of `CoreAction` cases.
   package static let actionKindCount = 20
+  package static var events: KeyValuePairs<String, [any SimulationEvent]> { [:] }
 
   package let seed: UInt64
   package let plan: Plan
@@ -142,28 +147,29 @@ package struct CoreExplorer {
 
   // MARK: Running
 
-  /// Executes the actions, removes all faults and waits for the cluster to converge.
-  ///
-  /// - Returns: A description of the first violation, or `nil` if the run passed.
-  package func run() -> String? { run(actions) }
+  package var summary: String {
+    "\(plan.voters) voters, \(plan.learners) learners, \(plan.spares) standby; "
+      + "pre-vote \(plan.options.preVote), check-quorum \(plan.options.checkQuorum)"
+  }
 
-  package func run(_ actions: [CoreAction]) -> String? { runTraced(actions).violation }
+  package func run() -> RunResult<CoreAction> { replay(actions, log: nil) }
 
-  /// Runs the actions like `run(_:)`, and also returns the trace hash for determinism checks.
-  package func runTraced(_ actions: [CoreAction]) -> (violation: String?, traceHash: UInt64) {
+  package func replay(_ actions: [CoreAction], log: ((String) -> Void)?) -> RunResult<CoreAction> {
     let cluster = CoreCluster(
       voters: plan.voters, spares: plan.spares, learners: plan.learners, options: plan.options,
       seed: seed)
     cluster.entriesKept = plan.entriesKept
     cluster.autoCompletes = false
     var links = CoreLinks()
-    for (i, action) in actions.enumerated() {
+    var result = RunResult(actions: actions)
+    for (i, action) in actions.enumerated() where result.violation == nil {
+      log?("\(action)")
       execute(action, cluster, &links)
-      if let violation = cluster.violation {
-        return ("step \(i), \(action): \(violation)", cluster.traceHash)
-      }
+      result.violation = cluster.violation.map { "step \(i), \(action): \($0)" }
     }
-    return (converge(cluster), cluster.traceHash)
+    if result.violation == nil { result.violation = converge(cluster) }
+    result.traceHash = cluster.traceHash
+    return result
   }
 
   private func execute(
@@ -389,24 +395,5 @@ extension CoreCluster {
         + "loss record \(s.lossRecord.map { "\($0)" } ?? "none") members \(members) "
         + s.peers.map { "[\($0.id) \($0.state) match \($0.match) next \($0.next)]" }.joined()
     }.joined(separator: "; ")
-  }
-}
-
-extension CoreExplorer {
-  /// Returns a subsequence of the actions that still fails, found by removing progressively smaller
-  /// chunks. The result is not necessarily minimal.
-  package func shrunk() -> [CoreAction] {
-    var kept = actions
-    var size = max(1, kept.count / 2)
-    while size >= 1 {
-      var start = 0
-      while start < kept.count {
-        var candidate = kept
-        candidate.removeSubrange(start..<min(start + size, kept.count))
-        if run(candidate) != nil { kept = candidate } else { start += size }
-      }
-      size /= 2
-    }
-    return kept
   }
 }

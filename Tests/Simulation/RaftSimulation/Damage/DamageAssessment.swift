@@ -3,6 +3,13 @@ import SimulatedIO
 
 /// What injected damage has destroyed in a data directory, determined from the damaged bytes rather
 /// than from the node's own findings.
+///
+/// - After damage to ended segments, payloads that are provably synced, the watermark or one copy
+///   of a redundant file, the node must run without a loss record.
+/// - After damage to other parts of the active segment, it may have a loss record, which must be
+///   bounded if the end of the log is recognizable.
+/// - Without an intact manifest or a usable snapshot, it must run, and may have a loss record.
+/// - Without an intact vote file, it must refuse to open, and the simulator replaces it.
 struct DamageAssessment {
   /// The data that a node may lose, in increasing order of severity.
   enum Loss: Comparable {

@@ -17,6 +17,10 @@ extension StorageExplorer {
 
   /// Runs a workload once for each combination of mutating disk call and fault kind.
   ///
+  /// The process then restarts on a healthy disk with the same page cache. Acknowledged entries
+  /// must be present, entries that failed for lack of space must be absent, and a subsequent power
+  /// failure must not change the log.
+  ///
   /// - Parameters:
   ///   - operations: The workload.
   ///   - runsSerially: Pass `false` to inject faults while other requests are pending.

@@ -85,9 +85,21 @@ private final class CrashPointRecorder {
 
 /// Tests crash recovery by simulating a power loss before every disk mutation of a workload.
 ///
-/// The explorer recovers the possible disk images at each crash point and checks them against a
-/// model. Runs are deterministic, and each failure includes the seed and operations that reproduce
-/// it.
+/// The explorer recovers the possible disk images at each crash point, and checks that:
+///
+/// - The log equals the acknowledged state plus a prefix of the pending requests. After a process
+///   kill on a healthy disk, all written entries survive.
+/// - The term and vote come from one `save`, no older than the last acknowledged one.
+/// - A crash alone is never classified as corruption, a lost or foreign file, an unsupported
+///   format, or a bad header or footer. It is ambiguous only if garbage was injected.
+/// - After recovery, no finding is more severe than `recoverable`. A clean shutdown leaves none.
+///
+/// `CrashImages` omits intermediate versions of an unsynced sector, mixtures of old and new file
+/// sizes, and file systems that reorder writes across a sync. Runs are deterministic, and each
+/// failure includes the seed and operations that reproduce it.
+///
+/// To add an operation, add a case to `StorageOperation` and implement it in
+/// `StorageDriver.perform`. I/O errors belong in `exploreFaults`.
 package final class StorageExplorer {
   private let exploration: ExplorationOptions
   let options: EngineOptions

@@ -2,6 +2,9 @@ import RESPCodec
 import RESPKeyspace
 
 /// The clients' knowledge of one consumer group, which starts at the beginning of its stream.
+///
+/// A group delivers a record as new at most once. The record is pending until an `XACK` is sent or
+/// it is deleted, and never after the `XACK` is confirmed.
 final class GroupModel {
   let name: String
   let stream: StreamModel

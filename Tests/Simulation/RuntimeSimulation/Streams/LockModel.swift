@@ -1,4 +1,6 @@
 /// The clients' knowledge of one lock: a key that holds a unique token and has a TTL.
+///
+/// The key must not expire early by the clocks of the leaders, and must never come back.
 final class LockModel {
   private struct Lease {
     /// The simulated time at which the `SET` was sent, plus the TTL.

@@ -6,6 +6,10 @@ import RESPKeyspace
 /// Requests are concurrent and some have unknown outcomes, so the model does not know the exact
 /// contents. It knows the records that must exist, and those that must not. Each record has a
 /// unique number, which determines its body.
+///
+/// - IDs ascend. An append takes effect at most once, and never if it was rejected.
+/// - Each body is the one appended under its ID.
+/// - A record is missing only if a request may have removed it, and then never returns.
 final class StreamModel {
   private struct Record {
     let number: Int

@@ -10,6 +10,16 @@ import SimulatedIO
 
 /// Redis clients that use streams, consumer groups, locks and `WATCH`, while the leader expires
 /// keys and cleans the log.
+///
+/// Extents, record caches and cleaning thresholds are small, so that a run relocates its records
+/// many times. `StreamModel`, `GroupModel` and `LockModel` check the replies. A blocked reader must
+/// get a reply once there is a record for it, even if another consumer disconnects. After the
+/// liveness phase:
+///
+/// - Every member reads all live records from its own log, and encodes the same snapshot.
+/// - No group has skipped a record, or has more pending records than its replies can explain.
+/// - Keys and old records expire although no client writes.
+/// - The disk usage of every member falls below a bound that depends on the live records.
 final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
   typealias Cluster = RuntimeCluster<StreamWorkload>
   typealias Node = RedisServers.Node
@@ -150,7 +160,7 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
   }
 
   func checkIdleCluster(_ cluster: Cluster) throws {
-    for check in IdleCheck.allCases where oracle.result.violation == nil {
+    for check in IdleCheck.allCases where oracle.isPassing {
       cluster.startTask("\(check) check") { [self] in
         var client = StreamClient(cluster: cluster, random: random.split())
         await client.run(check)

@@ -1,6 +1,5 @@
-/// A rare state that at least one run in a large simulation must reach. Reports use the raw value
-/// as the label.
-package enum CoveragePoint: String, Sendable, CaseIterable {
+/// A rare state that at least one run in a large search of `ClusterExplorer` must reach.
+package enum CoveragePoint: String, SimulationEvent, CaseIterable {
   case readOnLeader = "leader read"
   case readUnderLease = "lease read"
   case readOnFollower = "follower read"
@@ -61,9 +60,7 @@ package enum CoveragePoint: String, Sendable, CaseIterable {
   case conditionMet = "conditional proposal committed"
   case conditionFailed = "conditional proposal rejected"
 
-  /// The number of seeds that a simulation must run before `--require-coverage` treats a failure to
-  /// reach this point as an error.
-  package var seedsMin: Int {
+  package var seedsMin: Int? {
     switch self {
     case .snapshotForLostEntries: 50_000
     case .fullDiskBehindSnapshot: 20_000
@@ -72,40 +69,24 @@ package enum CoveragePoint: String, Sendable, CaseIterable {
   }
 }
 
-/// The statistics and coverage counters of one or more `ClusterExplorer` runs.
-package struct ClusterReport: Sendable {
-  package var seeds = 0
-  /// The number of calls to `Node.step`.
-  package var steps = 0
-  /// The total simulated time in nanoseconds.
-  package var time: UInt64 = 0
-  package var starts = 0
-  package var elections = 0
-  package var acknowledgements = 0
-  /// The number of completed membership changes and leadership transfers.
-  package var changes = 0
-  /// The number of runs in which data loss exceeded the recovery guarantees.
-  package var blockedByDataLoss = 0
-  package private(set) var faultCounts: [ClusterFault: Int] = [:]
-  package private(set) var coverage: [CoveragePoint: Int] = [:]
+/// A measure of the work that `ClusterExplorer` has done.
+enum ClusterStatistic: String, SimulationEvent, CaseIterable {
+  case steps = "node steps"
+  case seconds = "simulated seconds"
+  case elections = "elections won"
+  case acknowledgements = "proposals acknowledged"
+  case changes = "membership changes and leadership transfers"
+  case starts = "node starts"
+  /// Data loss exceeded the recovery guarantees.
+  case blockedByDataLoss = "runs blocked by data loss"
 
-  package init() {}
+  var seedsMin: Int? { nil }
+}
 
-  mutating func count(_ fault: ClusterFault, _ amount: Int = 1) {
-    faultCounts[fault, default: 0] += amount
-  }
-  mutating func reach(_ point: CoveragePoint) { coverage[point, default: 0] += 1 }
-
-  package mutating func add(_ other: ClusterReport) {
-    seeds += other.seeds
-    steps += other.steps
-    time += other.time
-    starts += other.starts
-    elections += other.elections
-    acknowledgements += other.acknowledgements
-    changes += other.changes
-    blockedByDataLoss += other.blockedByDataLoss
-    faultCounts.merge(other.faultCounts, uniquingKeysWith: +)
-    coverage.merge(other.coverage, uniquingKeysWith: +)
+extension EventCounts {
+  mutating func count(_ fault: ClusterFault, _ amount: Int = 1) { self[fault] += amount }
+  mutating func reach(_ point: CoveragePoint) { self[point] += 1 }
+  mutating func tally(_ statistic: ClusterStatistic, _ amount: Int = 1) {
+    self[statistic] += amount
   }
 }
