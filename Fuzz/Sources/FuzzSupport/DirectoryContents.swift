@@ -45,7 +45,7 @@ package struct DirectoryContents: Sendable {
     previousTerm = view.state.previousTerm
     var entries: [Entry] = []
     var damageCount = 0
-    let onDamage = { (damage: RecoveryError) in
+    let onDamage = { (damage: LogError) in
       expect(!damage.message.isEmpty, "damage report has an empty message")
       damageCount += 1
     }

@@ -14,8 +14,8 @@ extension Archive {
   /// - Parameters:
   ///   - path: The data directory.
   ///   - progress: Called on another thread with the completed fraction, from 0 through 1.
-  /// - Throws: `ArchiveError` for a problem with the archive. `LogError`, `RecoveryError` or
-  ///   `StorageError` if the data directory is damaged or unreadable.
+  /// - Throws: `ArchiveError` for a problem with the archive. `LogError` or `StorageError` if
+  ///   the data directory is damaged or unreadable.
   @discardableResult
   public func backUp(
     dataDirectory path: String, progress: @escaping @Sendable (Double) -> Void = { _ in }

@@ -25,7 +25,7 @@ struct BackupSource {
       throw LogError(.noLog, "\(directory.path) contains no log")
     }
     let blocking = scan.findings.filter(\.verdict.preventsOpen)
-    guard blocking.isEmpty else { throw RecoveryError(blockedBy: blocking, path: directory.path) }
+    guard blocking.isEmpty else { throw LogError(blockedBy: blocking, path: directory.path) }
     guard let view = LogView(scan, in: directory) else {
       throw LogError(
         .corrupt, "\(directory.path) has no readable manifest; run `walinspect verify`")

@@ -19,8 +19,8 @@ extension ExitStatus {
     }
   }
 
-  /// Maps a recovery error to its exit status.
-  init(_ code: RecoveryError.Code) {
+  /// Maps the error that ends a command to its exit status.
+  init(_ code: LogError.Code) {
     switch code {
     case .lost: self = .lost
     case .unsupported, .foreign: self = .refused
@@ -66,7 +66,7 @@ extension CommandFailure {
     case let failure as CommandFailure: self = failure
     case let error as ArchiveError: self.init(ExitStatus(error.code), error.message)
     case let error as StorageError: self.init(error)
-    case let error as RecoveryError:
+    case let error as LogError:
       // If the error has findings, report its own message, which is more informative than the
       // underlying storage error.
       if let storage = error.storageError, error.findings.isEmpty {

@@ -36,7 +36,6 @@ private func report(_ error: any Error, _ lines: inout [String]) -> ExitStatus {
     lines.append("raftlog: \(error)")
     return .ioError
   case let error as LogError: return report(error, &lines)
-  case let error as RecoveryError: return report(LogError(error), &lines)
   case let error as StorageError: return report(LogError(error), &lines)
   case let error as ArchiveError:
     lines.append("raftlog: \(error)")

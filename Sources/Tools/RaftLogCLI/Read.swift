@@ -35,7 +35,7 @@ struct Read: ParsableCommand {
     let scan = try scanDirectory(directory)
     let diagnosis = scan.diagnosis
     if diagnosis.isUninitialized {
-      throw RecoveryError(.noLog, "\(data.path): the directory contains no log")
+      throw LogError(.noLog, "\(data.path): the directory contains no log")
     }
     if let incompatibility = scan.findings.first(where: { $0.verdict.severity == .refused }) {
       throw CommandFailure(
@@ -57,7 +57,7 @@ struct Read: ParsableCommand {
     try validateRange(view)
     do {
       try follow ? tail(view, directory) : print(view, directory)
-    } catch let error as RecoveryError where error.code == .corrupt || error.code == .lost {
+    } catch let error as LogError where error.code == .corrupt || error.code == .lost {
       // Errors from `LogTailer` already start with the directory path.
       let prefix = error.message.hasPrefix("\(directory.path): ") ? "" : "\(data.path): "
       let status: ExitStatus = error.code == .lost ? .lost : .corrupt
@@ -91,7 +91,7 @@ struct Read: ParsableCommand {
       return try POSIXDirectory(path: data.path)
     } catch {
       guard error.isNotFound else { throw error }
-      throw RecoveryError(.noLog, "\(data.path): no such directory")
+      throw LogError(.noLog, "\(data.path): no such directory")
     }
   }
 
@@ -113,7 +113,7 @@ struct Read: ParsableCommand {
     let first = view.firstIndex
     guard let missing = [range.from, range.to].compactMap({ $0 }).first(where: { $0 < first })
     else { return }
-    throw RecoveryError(
+    throw LogError(
       .trimmed, "\(data.path): entry \(missing) was compacted; the log begins at \(first)")
   }
 
@@ -129,7 +129,7 @@ struct Read: ParsableCommand {
         next = entries.last!.index + 1
         return true
       }
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       try output.flush()
       throw try compactionError(at: next, replacing: error, directory) ?? error
     }
@@ -139,12 +139,12 @@ struct Read: ParsableCommand {
   /// Returns a `trimmed` error if `error` occurred because a concurrent compaction deleted a
   /// segment. Otherwise returns `nil`.
   private func compactionError(
-    at next: LogIndex, replacing error: RecoveryError, _ directory: POSIXDirectory
-  ) throws -> RecoveryError? {
+    at next: LogIndex, replacing error: LogError, _ directory: POSIXDirectory
+  ) throws -> LogError? {
     guard error.storageError?.isNotFound == true,
       let first = LogView(try scanDirectory(directory), in: directory)?.firstIndex, first > next
     else { return nil }
-    return RecoveryError(
+    return LogError(
       .trimmed,
       "\(data.path): a concurrent compaction deleted \(RangeFormat.entries(next, first - 1)); "
         + "the log now begins at \(first)")
@@ -163,7 +163,7 @@ struct Read: ParsableCommand {
           for entry in entries where entry.index <= last { try print(entry, to: &output) }
           return entries.last!.index < last
         })
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       try output.flush()
       throw error
     }

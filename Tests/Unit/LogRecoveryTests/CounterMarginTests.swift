@@ -133,7 +133,7 @@ import Testing
         do {
           try LogFixture.open(log.disk)
           Issue.record("recovery accepted a term that is too large for the manifest")
-        } catch is RecoveryError {
+        } catch is LogError {
         }
       } else {
         #expect(try LogFixture.open(log.disk).opened.active.end.term == term)
@@ -223,7 +223,7 @@ import Testing
         options: LogFixture.options, using: &generator)
     }
     if isRejected {
-      #expect(throws: RecoveryError.self, sourceLocation: sourceLocation) {
+      #expect(throws: LogError.self, sourceLocation: sourceLocation) {
         _ = try plan(&generator)
       }
       #expect(try log.disk.contents() == before, sourceLocation: sourceLocation)

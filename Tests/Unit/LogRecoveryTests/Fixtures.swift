@@ -338,14 +338,14 @@ struct LogFixture {
 
   /// Expects recovery to fail with `code` without modifying any file.
   func expectOpenFails(
-    _ code: RecoveryError.Code, sourceLocation: SourceLocation = #_sourceLocation
+    _ code: LogError.Code, sourceLocation: SourceLocation = #_sourceLocation
   ) throws {
     let before = try disk.contents()
     #expect(!before.isEmpty, sourceLocation: sourceLocation)
     do {
       try Self.open(disk)
       Issue.record("expected the log to refuse to open", sourceLocation: sourceLocation)
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       #expect(error.code == code, sourceLocation: sourceLocation)
     }
     #expect(try disk.contents() == before, sourceLocation: sourceLocation)

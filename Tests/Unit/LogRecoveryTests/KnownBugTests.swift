@@ -229,7 +229,7 @@ struct KnownBugTests {
     let readable = try log.readAll()
     #expect(readable.entries.map(\.index) == [1, 3] && readable.damage == 1)
     let view = try #require(LogView(try log.diagnose(), in: log.disk))
-    #expect(throws: RecoveryError.self) { try view.replay { _ in true } }
+    #expect(throws: LogError.self) { try view.replay { _ in true } }
     #expect(verdicts(try log.diagnose(.full)) == [.corruptBatch])
   }
 

@@ -154,7 +154,7 @@ private func smallSegmentOptions() -> LogOptions {
     try log.segment.appendEntry()
     try log.disk.remove(first.name)
     var tailer = LogTailer(log.disk, from: 1)
-    let error = #expect(throws: RecoveryError.self) { try tailer.pollOnce() }
+    let error = #expect(throws: LogError.self) { try tailer.pollOnce() }
     #expect(error?.code == .lost)
     // A tailer that starts after the missing segment is unaffected.
     var later = LogTailer(log.disk, from: 2)

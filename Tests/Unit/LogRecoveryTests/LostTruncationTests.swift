@@ -84,7 +84,7 @@ import Testing
           return true
         }
         Issue.record("replay did not report the possibly stale entries")
-      } catch let error as RecoveryError {
+      } catch let error as LogError {
         #expect(error.code == .corrupt)
         #expect(error.message.contains("entries 1-18 may be stale"))
       }

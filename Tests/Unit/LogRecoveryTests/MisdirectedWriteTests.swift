@@ -33,7 +33,7 @@ import Testing
     do {
       try view.replay { _ in true }
       Issue.record("replay skipped an entry without an error")
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       #expect(error.code == .corrupt)
       #expect(error.message.contains("\(sealed.name) at byte \(sealed.frames[3].offset)"))
       #expect(error.message.contains("entry 4 cannot be read"))
@@ -78,7 +78,7 @@ import Testing
     var endsTooLate = location
     endsTooLate.lastIndex += 1
     for wrong in [wrongOrdinal, startsTooEarly, endsTooLate] {
-      #expect(throws: RecoveryError.self) { try segment.entries(at: [wrong]) }
+      #expect(throws: LogError.self) { try segment.entries(at: [wrong]) }
     }
   }
 }

@@ -47,7 +47,7 @@ import Testing
     do {
       try LogFixture.open(log.disk)
       Issue.record("expected the log to refuse to open", sourceLocation: sourceLocation)
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       #expect(error.code == .storage, sourceLocation: sourceLocation)
       #expect(error.storageError != nil, sourceLocation: sourceLocation)
       #expect(error.message.contains(error.findings[0].file), sourceLocation: sourceLocation)
@@ -62,7 +62,7 @@ import Testing
     log.disk.faults = faults
     defer { log.disk.faults = [] }
     var generator = SeededGenerator(seed: 1)
-    #expect(throws: RecoveryError.self) {
+    #expect(throws: LogError.self) {
       try RepairPlan.make(
         for: diagnosis, in: log.disk, accepting: [], keep: .before, using: &generator)
     }
@@ -178,7 +178,7 @@ import Testing
     do {
       try view.replay { _ in true }
       Issue.record("expected replay to fail with a read error")
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       #expect(error.code == .storage && error.storageError != nil)
       #expect(error.message.contains("bytes \(start)-\(start + 511)"))
     }
@@ -276,7 +276,7 @@ import Testing
       case .otherBatch: try log.disk.write(first.bytes, to: log.segment.name, at: second.offset)
       }
       var generator = SeededGenerator(seed: 2)
-      let error = #expect(throws: RecoveryError.self, "\(change)") {
+      let error = #expect(throws: LogError.self, "\(change)") {
         try RecoveryPlan.make(
           for: diagnosis, in: log.disk, options: RecoveryOptions(), using: &generator)
       }
@@ -331,7 +331,7 @@ import Testing
     log.disk.faults = faults
     defer { log.disk.faults = [] }
     let view = try #require(LogView(diagnosis, in: log.disk))
-    var codes: [RecoveryError.Code] = []
+    var codes: [LogError.Code] = []
     var indices: [LogIndex] = []
     try view.replay(onDamage: { codes.append($0.code) }) { entries in
       indices += entries.map(\.index)

@@ -39,7 +39,7 @@ import Testing
     let header = SegmentFixture.header(firstIndex: 2001, previousTerm: 3, sequence: 4)
     _ = try SegmentFixture(on: disk, header: header)
     #expect(try LogFixture.diagnose(disk).blockingFindings.map(\.verdict) == [.manifestLost])
-    #expect(throws: RecoveryError.self) { try LogFixture.open(disk) }
+    #expect(throws: LogError.self) { try LogFixture.open(disk) }
     #expect(try repair(disk).isAccepted)
     let opened = try LogFixture.open(disk).opened
     #expect(opened.manifest.firstIndex == 2001 && opened.manifest.previousTerm == 3)

@@ -173,7 +173,7 @@ private enum InjectedFault: CaseIterable {
       let plan: RepairPlan
       do {
         plan = try planRepair(disk, keep, accepting: [Loss(first: 1)])
-      } catch let error as RecoveryError {
+      } catch let error as LogError {
         // Planning may fail only if no valid segment header remains or the log never had entries.
         let isUninitialized = error.code == .noLog && original.entries.isEmpty
         #expect(error.code == .lost || isUninitialized, "\(context): \(error)")

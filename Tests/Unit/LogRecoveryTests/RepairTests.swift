@@ -427,7 +427,7 @@ struct RepairTests {
       do {
         _ = try repair(log.disk, accepting: accepted)
         Issue.record("expected repair to fail with a read error")
-      } catch let error as RecoveryError {
+      } catch let error as LogError {
         #expect(error.code == .storage)
         #expect(error.message.contains("byte \(failed * Layout.sector)"))
         #expect(error.message.contains("`--accept-loss 2`"))
@@ -469,7 +469,7 @@ struct RepairTests {
     log.disk.faults = [.unreadable(file: log.segment.name, sector: failed)]
     if sector == 0 {
       #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.inputOutput])
-      #expect(throws: RecoveryError.self) { try repair(log.disk) }
+      #expect(throws: LogError.self) { try repair(log.disk) }
       let plan = try repair(log.disk, accepting: [Loss(first: 2)])
       #expect(plan.isAccepted && plan.losses == [Loss(first: 2)])
     } else {
@@ -493,7 +493,7 @@ struct RepairTests {
     do {
       _ = try repair(log.disk, accepting: [Loss(first: 1)])
       Issue.record("expected repair to fail with a read error")
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       #expect(error.code == .storage)
     }
   }
@@ -602,7 +602,7 @@ struct RepairTests {
     do {
       _ = try repair(log.disk)
       Issue.record("repair accepted segments from two clusters")
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       #expect(error.code == .foreign)
     }
   }
@@ -832,7 +832,7 @@ struct RepairTests {
     try log.expectOpenFails(.unsupported)
     do {
       _ = try repair(log.disk)
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       #expect(error.code == .unsupported)
       return
     }

@@ -209,7 +209,7 @@ import Testing
     try log.segment.appendBatch([.filler(80)], manifestEdit: Layout.indexMax - 10)
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.corruptManifest])
     let before = try log.disk.contents()
-    let error = #expect(throws: RecoveryError.self) {
+    let error = #expect(throws: LogError.self) {
       try repair(log, .before, accepting: [Loss(first: 1)])
     }
     #expect(error?.message.contains("too close to its limit") == true)
@@ -225,7 +225,7 @@ import Testing
     try log.segment.zero(log.segment.frames[2].range)
     #expect(try log.diagnose().blockingFindings.first?.verdict == .corruptBatch)
     var tailer = LogTailer(log.disk, from: 100)
-    #expect(throws: RecoveryError.self) {
+    #expect(throws: LogError.self) {
       _ = try tailer.poll(onTruncation: { _ in }, into: { _ in true })
     }
   }
@@ -244,7 +244,7 @@ import Testing
     let read = try log.readAll()
     #expect(read.entries.map(\.index) == Array(1...5) && read.damage == 1)
     var tailer = LogTailer(log.disk, from: 1)
-    #expect(throws: RecoveryError.self) {
+    #expect(throws: LogError.self) {
       while try tailer.poll(onTruncation: { _ in }, into: { _ in true }) {}
     }
     #expect(try repair(log, .before).losses == [Loss(6...6)])
@@ -270,7 +270,7 @@ import Testing
     #expect(log.segment.lastIndex > 6)
     #expect(scan.findings.map(\.verdict) == [.corruptBatch])
     let view = try #require(LogView(scan, in: disk))
-    #expect(throws: RecoveryError.self) { try view.replay { _ in true } }
+    #expect(throws: LogError.self) { try view.replay { _ in true } }
   }
 
   /// A file that simulates a concurrent append. The first read returns zeros for the hidden range,

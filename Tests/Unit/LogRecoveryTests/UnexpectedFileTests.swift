@@ -50,11 +50,11 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
     return (directory, Diagnosis(try DirectoryEvidence.collect(directory)))
   }
 
-  private func expectRecoveryError(_ directory: any StorageDirectory, _ diagnosis: Diagnosis)
-    -> RecoveryError?
+  private func expectOpenError(_ directory: any StorageDirectory, _ diagnosis: Diagnosis)
+    -> LogError?
   {
     var generator = SeededGenerator(seed: 3)
-    return #expect(throws: RecoveryError.self) {
+    return #expect(throws: LogError.self) {
       try RecoveryPlan.make(
         for: diagnosis, in: directory, options: RecoveryOptions(), using: &generator)
     }
@@ -69,7 +69,7 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
     let (directory, diagnosis) = try diagnose(disk, [])
     #expect(diagnosis.evidence.unrecognizedFiles.map(\.name) == [name])
     #expect(diagnosis.evidence.unlistedFiles.isEmpty)
-    #expect(expectRecoveryError(directory, diagnosis)?.code == .notALogDirectory)
+    #expect(expectOpenError(directory, diagnosis)?.code == .notALogDirectory)
     // In an existing log directory, recovery ignores the file.
     let log = try LogFixture()
     try log.disk.createFile(name, Bytes("years of work"))
@@ -104,7 +104,7 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
     let error = try #require(diagnosis.findings.first?.failure?.error)
     #expect(error.errno == StorageError(opening: file, in: log.disk.path).errno)
     #expect(error.isInvalidLockFile == (name == "LOCK"))
-    let openError = expectRecoveryError(directory, diagnosis)?.storageError
+    let openError = expectOpenError(directory, diagnosis)?.storageError
     #expect(openError?.isNotRegularFile == true || openError?.isInvalidLockFile == true)
   }
 
@@ -190,7 +190,7 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
     let (directory, diagnosis) = try diagnose(log.disk, [file])
     #expect(Set(diagnosis.findings.map(\.verdict)) == [.manifestLost, .inputOutput])
     var generator = SeededGenerator(seed: 1)
-    let error = #expect(throws: RecoveryError.self) {
+    let error = #expect(throws: LogError.self) {
       try RepairPlan.make(
         for: diagnosis, in: directory, accepting: [], keep: .before, using: &generator)
     }
@@ -203,7 +203,7 @@ private final class NonRegularFileDirectory: ForwardingDirectory {
   func logIsNotCreatedInNonEmptyDirectory(_ kind: FileInfo.Kind) throws {
     let file = FileInfo(name: "photos", size: 0, kind: kind)
     let (directory, diagnosis) = try diagnose(SimulatedDisk(), [file])
-    #expect(expectRecoveryError(directory, diagnosis)?.code == .notALogDirectory)
+    #expect(expectOpenError(directory, diagnosis)?.code == .notALogDirectory)
   }
 
   /// A log can be created in a directory that contains only `lost+found` and `quarantine`.

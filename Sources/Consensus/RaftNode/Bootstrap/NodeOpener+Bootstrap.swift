@@ -64,7 +64,7 @@ extension NodeOpener {
       let diagnosis = Diagnosis(evidence)
       if evidence.isClusterMember { return (try NodeRecovery.group(of: diagnosis), nil) }
       guard diagnosis.isUninitialized else {
-        throw RecoveryError(blockedBy: diagnosis.blockingFindings, path: directory.path)
+        throw LogError(blockedBy: diagnosis.blockingFindings, path: directory.path)
       }
       if let unrecognized = evidence.unrecognizedFiles.first {
         throw LogError(
@@ -73,12 +73,6 @@ extension NodeOpener {
             + "choose another directory or move the files out")
       }
       return (nil, nil)
-    } catch let error as LogError {
-      throw error
-    } catch let error as RecoveryError {
-      throw LogError(error)
-    } catch let error as StorageError {
-      throw LogError(error)
     } catch let error as FormatError {
       let path = "\(directory.path)/\(DirectoryEvidence.FileNames.bootstrap)"
       throw error.code == .unsupported
@@ -90,7 +84,7 @@ extension NodeOpener {
           "\(path) is corrupt: \(error.message). This node may have agreed to bootstrap a cluster. "
             + "If no node completed the bootstrap, delete the data directories of all nodes")
     } catch {
-      preconditionFailure("unexpected error type: \(error)")
+      throw LogError(wrapping: error)
     }
   }
 

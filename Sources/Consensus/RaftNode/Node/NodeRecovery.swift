@@ -1,7 +1,7 @@
 package import LogFormat
 package import LogIO
 package import LogRecovery
-package import LogStorage
+import LogStorage
 package import Raft
 
 /// The state in which a cluster member would start from a data directory.
@@ -72,12 +72,12 @@ package struct NodeRecovery: Sendable {
   }
 
   /// Returns the group ID of a member's directory, which survives in a manifest or a vote file.
-  static func group(of diagnosis: Diagnosis) throws(RecoveryError) -> UID {
+  static func group(of diagnosis: Diagnosis) throws(LogError) -> UID {
     let evidence = diagnosis.evidence
     if let group = evidence.manifest?.state.group ?? evidence.vote?.group { return group }
     let fatal = diagnosis.findings.filter(\.preventsMemberOpen)
     throw fatal.isEmpty
-      ? RecoveryError(voteLostIn: diagnosis) : RecoveryError(blockedBy: fatal, path: evidence.path)
+      ? LogError(voteLostIn: diagnosis) : LogError(blockedBy: fatal, path: evidence.path)
   }
 
   /// Finds the configurations and the unreadable entries among a segment's entries after `index`.
@@ -221,18 +221,5 @@ extension StoredBatch {
           index: index, configuration: try Configuration(decoding: entry.payload.span)))
     }
     return entries
-  }
-}
-
-extension LogError {
-  /// Converts an error from any of the storage modules.
-  init(wrapping error: any Error) {
-    switch error {
-    case let error as LogError: self = error
-    case let error as RecoveryError: self.init(error)
-    case let error as StorageError: self.init(error)
-    case let error as FormatError: self.init(.corrupt, error.message)
-    default: preconditionFailure("unexpected error type: \(error)")
-    }
   }
 }

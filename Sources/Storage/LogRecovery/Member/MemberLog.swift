@@ -52,22 +52,22 @@ package struct MemberLog: Sendable {
   ///   - directory: The data directory.
   ///   - fallbackVote: If set, a lost or outdated hard state is not an error, and this value
   ///     replaces a lost one. A member must not start from the result.
-  /// - Throws: `RecoveryError` if the hard state is lost or out of date, or if a file is
+  /// - Throws: `LogError` if the hard state is lost or out of date, or if a file is
   ///   inaccessible, has an unsupported format or belongs to another cluster.
   package init(
     _ diagnosis: Diagnosis, snapshot: LogPosition, boundary: LogPosition,
     in directory: any StorageDirectory,
     fallbackVote: VoteFile? = nil
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     let evidence = diagnosis.evidence
     let fatal = diagnosis.findings.filter {
       if fallbackVote != nil, $0.verdict == .inputOutput, case .votes = $0.evidence { return false }
       return $0.preventsMemberOpen
     }
-    guard fatal.isEmpty else { throw RecoveryError(blockedBy: fatal, path: evidence.path) }
+    guard fatal.isEmpty else { throw LogError(blockedBy: fatal, path: evidence.path) }
     try evidence.requireWritable()
     guard let vote = evidence.vote ?? fallbackVote else {
-      throw RecoveryError(voteLostIn: diagnosis)
+      throw LogError(voteLostIn: diagnosis)
     }
     self.diagnosis = diagnosis
     self.vote = vote
@@ -81,13 +81,13 @@ package struct MemberLog: Sendable {
       try recover(snapshot, directory)
       if fallbackVote != nil { try skipGaps(before: snapshot, directory) }
     } catch {
-      throw RecoveryError(error)
+      throw LogError(error)
     }
     // A loss record has a higher term if a peer reported that the hard state was rolled back.
     let knownTerm = max(terms.lastTerm, snapshot.term, vote.lossRecord?.term ?? 0)
     isVoteLost = evidence.vote == nil || knownTerm > vote.state.term
     guard !isVoteLost || fallbackVote != nil else {
-      throw RecoveryError(
+      throw LogError(
         voteLostIn: diagnosis,
         because:
           "the vote files have term \(vote.state.term), but the node had reached term \(knownTerm)")

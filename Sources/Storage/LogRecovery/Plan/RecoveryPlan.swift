@@ -20,25 +20,25 @@ package struct RecoveryPlan: Sendable {
 extension RecoveryPlan {
   /// Plans the recovery of an existing log or the creation of a new log.
   ///
-  /// - Throws: `RecoveryError` if the log cannot be opened for writing. Causes include a finding
+  /// - Throws: `LogError` if the log cannot be opened for writing. Causes include a finding
   ///   that prevents opening, a group ID mismatch, a cluster member's lost vote, inconsistent
   ///   state, an I/O error, and a directory with unrecognized files and no log.
   package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory, options: RecoveryOptions,
     using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) -> RecoveryPlan {
+  ) throws(LogError) -> RecoveryPlan {
     if !diagnosis.blockingFindings.isEmpty {
-      throw RecoveryError(blockedBy: diagnosis.blockingFindings, path: diagnosis.evidence.path)
+      throw LogError(blockedBy: diagnosis.blockingFindings, path: diagnosis.evidence.path)
     }
     try diagnosis.evidence.requireWritable()
     if diagnosis.isUninitialized {
       return try planNewLog(diagnosis, options: options, using: &generator)
     }
     guard let manifest = diagnosis.evidence.manifest else {
-      throw RecoveryError(.lost, "\(diagnosis.evidence.path) has no manifest")
+      throw LogError(.lost, "\(diagnosis.evidence.path) has no manifest")
     }
     if let group = options.group, group != manifest.state.group {
-      throw RecoveryError(
+      throw LogError(
         .foreign,
         "\(diagnosis.evidence.path) belongs to another cluster "
           + "(group ID \(manifest.state.group), expected \(group))")
@@ -46,7 +46,7 @@ extension RecoveryPlan {
     if options.isMember || diagnosis.evidence.isClusterMember,
       diagnosis.findings.contains(where: { $0.verdict == .voteLost })
     {
-      throw RecoveryError(voteLostIn: diagnosis)
+      throw LogError(voteLostIn: diagnosis)
     }
     var planner = RecoveryPlanner(
       diagnosis, manifest.state, lastEdit: manifest.lastEditNumber, directory, options)
@@ -60,7 +60,7 @@ extension RecoveryPlan {
   package static func make(
     for log: MemberLog, findings: [Finding], in directory: any StorageDirectory,
     options: RecoveryOptions, using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) -> RecoveryPlan {
+  ) throws(LogError) -> RecoveryPlan {
     var planner = RecoveryPlanner(
       log.diagnosis, log.state, lastEdit: log.lastEditNumber, directory, options, member: log)
     try planner.plan(using: &generator)
@@ -73,10 +73,10 @@ extension RecoveryPlan {
   private static func planNewLog(
     _ diagnosis: Diagnosis, options: RecoveryOptions,
     using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) -> RecoveryPlan {
+  ) throws(LogError) -> RecoveryPlan {
     let evidence = diagnosis.evidence
     if let file = evidence.unrecognizedFiles.first {
-      throw RecoveryError(
+      throw LogError(
         .notALogDirectory,
         "\(evidence.path) contains no log but is not empty (found \(file.name)); choose "
           + "another directory or move the existing files")
@@ -131,7 +131,7 @@ extension RecoveryPlan {
 
   private static func requireValid(
     _ opened: OpenedLog, path: String
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     let state = opened.manifest
     try requireRoundTrip(state, number: opened.manifestPosition.number, path: path)
     try requireCounterMargin(
@@ -149,11 +149,11 @@ extension RecoveryPlan {
   /// manifest. Readers would reject entries appended to such a log.
   private static func requireConsistentTerms(
     _ state: ManifestState, _ end: SegmentEnd, path: String
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     let runs = state.segments.compactMap(\.end).flatMap(\.termRuns) + end.termRuns
     let lastTerm = runs.last?.term ?? state.previousTerm
     guard end.term <= lastTerm else {
-      throw RecoveryError(
+      throw LogError(
         .corrupt,
         "\(path) was not modified: the last segment records previous term \(end.term), but the "
           + "log's last entry has term \(lastTerm)")
@@ -163,7 +163,7 @@ extension RecoveryPlan {
       end.index < state.previousIndex
       ? nil : runs.last { $0.firstIndex <= state.previousIndex }
     guard let previous, previous.term != state.previousTerm else { return }
-    throw RecoveryError(
+    throw LogError(
       .corrupt,
       "\(path) was not modified: the manifest records term \(state.previousTerm) for entry "
         + "\(state.previousIndex), but that entry has term \(previous.term)")
@@ -173,13 +173,13 @@ extension RecoveryPlan {
   /// the term exceeds its limit.
   static func requireCounterMargin(
     _ state: ManifestState, sequence: UInt64, edit: UInt64, term: Term, path: String
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     let boot = state.boots.last?.counter ?? 0
     guard sequence <= Layout.sequenceMax - counterMargin,
       edit <= Layout.indexMax - counterMargin,
       boot <= Layout.indexMax - counterMargin, term <= Layout.indexMax
     else {
-      throw RecoveryError(
+      throw LogError(
         .corrupt,
         "\(path) was not modified: a counter is too close to its limit (segment sequence "
           + "\(sequence), manifest edit \(edit), boot \(boot), term \(term))")
@@ -189,9 +189,9 @@ extension RecoveryPlan {
   /// Throws if the last entry's index is too close to its limit or its term exceeds the limit.
   static func requireCounterMargin(
     lastIndex index: LogIndex, term: Term, path: String
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     guard index <= Layout.indexMax - counterMargin, term <= Layout.indexMax else {
-      throw RecoveryError(
+      throw LogError(
         .corrupt,
         "\(path) was not modified: the last entry's index or term is too close to its limit "
           + "(index \(index), term \(term))")
@@ -202,7 +202,7 @@ extension RecoveryPlan {
   /// directory may contain out-of-range values.
   static func requireRoundTrip(
     _ state: ManifestState, number: UInt64, path: String
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     do throws(FormatError) {
       try ManifestEdit.requireEncodable(state.changes)
       let image = ManifestImage(state: state, number: number, preallocation: 0)
@@ -211,7 +211,7 @@ extension RecoveryPlan {
         throw FormatError(.inconsistent, "decoding it yields a different state")
       }
     } catch {
-      throw RecoveryError(
+      throw LogError(
         .corrupt,
         "\(path) was not modified: the new manifest would be invalid: \(error.message)")
     }
@@ -283,7 +283,7 @@ extension RecoveryPlan {
 
 extension StorageDirectory {
   /// Returns an unused path for `name` in `quarantine/`, adding a numeric suffix if necessary.
-  package func quarantineName(_ name: String) throws(RecoveryError) -> String {
+  package func quarantineName(_ name: String) throws(LogError) -> String {
     let base = "\(DirectoryEvidence.FileNames.quarantine)/\(name)"
     var candidate = base
     for suffix in 2... {
@@ -292,7 +292,7 @@ extension StorageDirectory {
       } catch {
         if error.isNotFound { return candidate }
         // A directory or symbolic link also occupies the name.
-        guard error.isNotRegularFile else { throw RecoveryError(error) }
+        guard error.isNotRegularFile else { throw LogError(error) }
       }
       candidate = "\(base).\(suffix)"
     }
@@ -305,7 +305,7 @@ extension DirectoryEvidence {
   ///
   /// Such a path cannot be written, and renaming a file cannot replace a directory. The other copy
   /// provides the contents.
-  func quarantineNonRegularCopies(in directory: any StorageDirectory) throws(RecoveryError)
+  func quarantineNonRegularCopies(in directory: any StorageDirectory) throws(LogError)
     -> [DiskStep]
   {
     let copies =
@@ -323,9 +323,9 @@ extension DirectoryEvidence {
   }
 
   /// Throws if any file uses a newer feature that this version can read but not write.
-  func requireWritable() throws(RecoveryError) {
+  func requireWritable() throws(LogError) {
     guard let name = readOnlyFiles.first else { return }
-    throw RecoveryError(
+    throw LogError(
       .unsupported,
       "\(path)/\(name) was written by a newer version of raftlog and is read-only for this "
         + "version; upgrade to write to this log")

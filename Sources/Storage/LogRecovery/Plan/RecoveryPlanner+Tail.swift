@@ -12,7 +12,7 @@ extension RecoveryPlanner {
   /// creates a new segment.
   mutating func recoverTail(
     using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) -> ActiveSegment {
+  ) throws(LogError) -> ActiveSegment {
     if let member, state.segments.last.map({ $0.end != nil }) ?? true {
       let end = state.segments.last?.end
       let previous = LogPosition(
@@ -20,7 +20,7 @@ extension RecoveryPlanner {
       return try addSegment(after: previous, copying: member.copy, using: &generator)
     }
     guard let segment = evidence.segments.last, let scan = segment.scan else {
-      throw RecoveryError(.corrupt, "\(evidence.path): the manifest lists no active segment")
+      throw LogError(.corrupt, "\(evidence.path): the manifest lists no active segment")
     }
     var record = segment.record
     let watermark = max(record.durableThrough, scan.durableOrdinal)
@@ -56,7 +56,7 @@ extension RecoveryPlanner {
   /// Returns `nil` if the markers cannot be read.
   private mutating func rewriteMarkers(
     _ scan: SegmentScan, _ record: SegmentRecord, watermark: UInt32
-  ) throws(RecoveryError) -> ActiveSegment? {
+  ) throws(LogError) -> ActiveSegment? {
     let start = scan.end(at: watermark).offset
     let bytes: Bytes
     do {
@@ -65,7 +65,7 @@ extension RecoveryPlanner {
       // The scan has read the markers' headers, but their padding may be unreadable. Returning nil
       // makes the caller create a new segment instead.
       if error.isReadFailure { return nil }
-      throw RecoveryError(error)
+      throw LogError(error)
     }
     guard bytes.count == scan.end.offset - start else { return nil }
     steps += [.write(record.fileName, bytes, at: start), .sync(record.fileName)]
@@ -85,7 +85,7 @@ extension RecoveryPlanner {
   private mutating func copyForward(
     _ scan: SegmentScan, _ record: SegmentRecord, watermark: UInt32,
     using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) -> ActiveSegment {
+  ) throws(LogError) -> ActiveSegment {
     let durableBytes = scan.end(at: watermark).offset - Layout.segmentHeader
     let lastKeptOrdinal = durableBytes <= options.fullCopyBytesMax ? 0 : watermark
     let end = scan.end(at: lastKeptOrdinal)
@@ -107,7 +107,7 @@ extension RecoveryPlanner {
   private mutating func addSegment(
     after previous: LogPosition, copying tail: TailCopy?,
     using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) -> ActiveSegment {
+  ) throws(LogError) -> ActiveSegment {
     lastSequence += 1
     let header = SegmentHeader(
       purpose: .copyForward, group: state.group, uid: state.freshUID(using: &generator),
@@ -129,7 +129,7 @@ extension RecoveryPlanner {
   }
 
   /// Copies the batches of `tail` into new frames for the segment with `header`.
-  private func copyBatches(_ tail: TailCopy?, to header: SegmentHeader) throws(RecoveryError)
+  private func copyBatches(_ tail: TailCopy?, to header: SegmentHeader) throws(LogError)
     -> SegmentCopy
   {
     var copy = SegmentCopy(header: header)
@@ -140,7 +140,7 @@ extension RecoveryPlanner {
     do {
       file = try directory.open(record.fileName, .read)
     } catch {
-      throw RecoveryError(error)
+      throw LogError(error)
     }
     for var location in tail.batches where location.lastIndex >= header.firstIndex {
       location.firstIndex = max(location.firstIndex, header.firstIndex)
@@ -148,7 +148,7 @@ extension RecoveryPlanner {
         try copy.append(location, from: file, seed: seed)
       } catch {
         // The batch was valid during the scan, so the device returned inconsistent data.
-        throw RecoveryError(
+        throw LogError(
           .storage,
           "\(evidence.path)/\(record.fileName) at byte \(location.offset): \(error.message); the "
             + "same bytes were valid when first read, so the device may be failing")

@@ -41,7 +41,7 @@ struct RecoveryPlanner {
       (evidence.segments.map(\.record.sequence) + unlisted + dropped).max() ?? 0
   }
 
-  mutating func plan(using generator: inout some RandomNumberGenerator) throws(RecoveryError) {
+  mutating func plan(using generator: inout some RandomNumberGenerator) throws(LogError) {
     let boot = Boot(counter: (state.boots.last?.counter ?? 0) + 1, random: generator.next())
     steps += try evidence.quarantineNonRegularCopies(in: directory)
     removeLeftovers()
@@ -100,7 +100,7 @@ struct RecoveryPlanner {
   }
 
   /// Copies a tail that may have been acknowledged to `quarantine/` before it is discarded.
-  private mutating func quarantineAmbiguousTail(_ boot: Boot) throws(RecoveryError) {
+  private mutating func quarantineAmbiguousTail(_ boot: Boot) throws(LogError) {
     let quarantine = DirectoryEvidence.FileNames.quarantine
     let ambiguous = diagnosis.findings.first { $0.verdict == .ambiguousTail }
     var tails = [member?.discardedTail ?? ambiguous.map { ($0.file, $0.offset ?? 0) }].compactMap(
@@ -230,7 +230,7 @@ struct RecoveryPlanner {
   }
 
   /// Deletes dropped segments and moves orphans to `quarantine/`.
-  private mutating func cleanUp() throws(RecoveryError) {
+  private mutating func cleanUp() throws(LogError) {
     var needsSync = false
     for name in removableSegments {
       steps.append(.remove(name.description))

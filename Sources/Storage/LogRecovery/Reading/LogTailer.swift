@@ -47,7 +47,7 @@ public struct LogTailer {
   /// - Returns: `true` if entries were delivered, or if the log changed but has no entries to
   ///   deliver. If the writer deletes a segment during the read, the result is `false` even if some
   ///   entries were delivered, and the next poll continues from `nextIndex`.
-  /// - Throws: `RecoveryError` if the next entries are corrupt, missing or unreadable,
+  /// - Throws: `LogError` if the next entries are corrupt, missing or unreadable,
   ///   `StorageError` for other I/O errors, or any error that `visit` throws.
   public mutating func poll(
     onTruncation: (LogIndex) -> Void, into visit: ([Entry]) throws -> Bool
@@ -66,7 +66,7 @@ public struct LogTailer {
         return shouldContinue
       }
       return didDeliver
-    } catch let error as RecoveryError where error.storageError?.isNotFound == true {
+    } catch let error as LogError where error.storageError?.isNotFound == true {
       // The writer deleted a segment during the read. The next poll loads the new manifest.
       self.view = nil
     } catch let error as StorageError where error.isNotFound {
@@ -97,11 +97,11 @@ public struct LogTailer {
     if let lost = scan.findings.first(where: {
       $0.verdict == .lostFile && affectsUndeliveredEntries($0)
     }) {
-      throw RecoveryError(.lost, "\(directory.path): \(lost)", findings: [lost])
+      throw LogError(.lost, "\(directory.path): \(lost)", findings: [lost])
     }
     view = LogView(scan, in: directory)
     if view == nil, let readError = scan.findings.first(where: { $0.verdict == .inputOutput }) {
-      throw RecoveryError(blockedBy: [readError], path: directory.path)
+      throw LogError(blockedBy: [readError], path: directory.path)
     }
     manifestNumber = scan.diagnosis.evidence.manifest?.lastEditNumber ?? 0
     return true

@@ -142,9 +142,9 @@ public struct LogView: Sendable {
   ///   - onDamage: Called for each range that cannot be read, after which the replay continues. If
   ///     `nil` (the default), the error is thrown instead.
   ///   - visit: Called with the entries of each batch. Return `false` to stop.
-  /// - Throws: `RecoveryError` for damage if `onDamage` is `nil`, or any error that `visit` throws.
+  /// - Throws: `LogError` for damage if `onDamage` is `nil`, or any error that `visit` throws.
   public func replay(
-    from: LogIndex = 1, to: LogIndex = .max, onDamage: ((RecoveryError) -> Void)? = nil,
+    from: LogIndex = 1, to: LogIndex = .max, onDamage: ((LogError) -> Void)? = nil,
     into visit: ([Entry]) throws -> Bool
   ) throws {
     var next = max(from, firstIndex)
@@ -159,7 +159,7 @@ public struct LogView: Sendable {
         reader = try BatchReader(
           file, header: segment.header, path: segment.record.fileName, windowBytes: 2 << 20)
       } catch {
-        let damage = RecoveryError(
+        let damage = LogError(
           error.isNotFound ? .lost : .storage,
           "\(RangeFormat.entries(max(next, segment.record.firstIndex), segment.lastIndex)) "
             + "cannot be read: \(error)",
@@ -178,7 +178,7 @@ public struct LogView: Sendable {
         if first > next { try reportDamage(next, first - 1, segment, onDamage) }
         next = last + 1
         let entries: [Entry]
-        do throws(RecoveryError) {
+        do throws(LogError) {
           entries = try reader.entries(at: location, in: first...last)
         } catch {
           guard let onDamage else { throw error }
@@ -235,14 +235,14 @@ public struct LogView: Sendable {
   }
 
   private func warn(
-    _ warning: String, _ segment: SegmentView, _ onDamage: ((RecoveryError) -> Void)?
-  ) throws(RecoveryError) {
+    _ warning: String, _ segment: SegmentView, _ onDamage: ((LogError) -> Void)?
+  ) throws(LogError) {
     let name = segment.record.fileName
     let damage =
       if let failure = segment.failure {
-        RecoveryError(.storage, "\(name): \(warning): \(failure)", storageError: failure.error)
+        LogError(.storage, "\(name): \(warning): \(failure)", storageError: failure.error)
       } else {
-        RecoveryError(.corrupt, "\(name): \(warning)")
+        LogError(.corrupt, "\(name): \(warning)")
       }
     guard let onDamage else { throw damage }
     onDamage(damage)
@@ -252,22 +252,22 @@ public struct LogView: Sendable {
   /// `nil` if the end of the range is unknown.
   private func reportDamage(
     _ first: LogIndex, _ last: LogIndex?, _ segment: SegmentView,
-    _ onDamage: ((RecoveryError) -> Void)?,
+    _ onDamage: ((LogError) -> Void)?,
     warning: String? = nil
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     let name = segment.record.fileName
     let entries = RangeFormat.entries(first, last)
     let verb = first == last ? "is" : "are"
     let suffix = warning.map { "; \($0)" } ?? ""
     let damage =
       if let failure = segment.failure {
-        RecoveryError(
+        LogError(
           .storage, "\(name): \(entries) cannot be read: \(failure)\(suffix)",
           storageError: failure.error)
       } else if segment.isMissing {
-        RecoveryError(.lost, "\(name): \(entries) \(verb) lost because the segment is missing")
+        LogError(.lost, "\(name): \(entries) \(verb) lost because the segment is missing")
       } else {
-        RecoveryError(.corrupt, "\(name): \(entries) \(verb) corrupt\(suffix)")
+        LogError(.corrupt, "\(name): \(entries) \(verb) corrupt\(suffix)")
       }
     guard let onDamage else { throw damage }
     onDamage(damage)
@@ -323,7 +323,7 @@ package struct BatchReader {
   /// Returns all entries in `range` from the batch at `location`, which must cover that range.
   package mutating func entries(
     at location: BatchLocation, in range: ClosedRange<LogIndex>
-  ) throws(RecoveryError) -> [Entry] {
+  ) throws(LogError) -> [Entry] {
     try withErrorContext(range, at: location) { reader in
       let batch = try reader.batch(at: location)
       let entries = try batch.entries(in: range)
@@ -338,7 +338,7 @@ package struct BatchReader {
 
   /// Returns the verified batch at `location` as stored, including any entries that are not part of
   /// the log.
-  package mutating func verifiedBatch(at location: BatchLocation) throws(RecoveryError) -> Batch {
+  package mutating func verifiedBatch(at location: BatchLocation) throws(LogError) -> Batch {
     try withErrorContext(location.firstIndex...location.lastIndex, at: location) { reader in
       let batch = try reader.batch(at: location)
       try batch.verifyChecksums()
@@ -351,7 +351,7 @@ package struct BatchReader {
   /// returned as well.
   package mutating func sparseEntries(
     at location: BatchLocation, in range: ClosedRange<LogIndex>, lastIfWhole: LogIndex
-  ) throws(RecoveryError) -> [Entry] {
+  ) throws(LogError) -> [Entry] {
     try withErrorContext(range, at: location) { reader in
       let frame = try reader.frame(at: location)
       let body = location.offset + Layout.frameHeader
@@ -367,24 +367,24 @@ package struct BatchReader {
     }
   }
 
-  /// Runs `body` and converts its errors to `RecoveryError`, adding the affected range to decoding
+  /// Runs `body` and converts its errors to `LogError`, adding the affected range to decoding
   /// errors.
   private mutating func withErrorContext<T>(
     _ range: ClosedRange<LogIndex>, at location: BatchLocation,
     _ body: (inout BatchReader) throws -> T
-  ) throws(RecoveryError) -> T {
+  ) throws(LogError) -> T {
     do {
       return try body(&self)
     } catch let error as StorageError {
-      throw RecoveryError(error)
+      throw LogError(error)
     } catch {
       if let failure = readFailure(at: location.offset) {
-        throw RecoveryError(
+        throw LogError(
           .storage,
           "\(path): \(RangeFormat.entries(range)) cannot be read: \(failure)",
           storageError: failure.error)
       }
-      throw RecoveryError(
+      throw LogError(
         .corrupt,
         "\(path) at byte \(location.offset): \(RangeFormat.entries(range)) cannot be read: \(error)"
       )

@@ -54,20 +54,20 @@ extension RepairPlan {
   ///   - keep: The side of the damage to keep.
   ///   - options: The sizes of new files.
   ///   - generator: The source of UIDs and salts.
-  /// - Throws: `RecoveryError` if the directory cannot be repaired. The code is `storage` if an I/O
+  /// - Throws: `LogError` if the directory cannot be repaired. The code is `storage` if an I/O
   ///   error prevented reading data that the repair would discard.
   package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory,
     accepting: [Loss], keep: Keep, options: RecoveryOptions = RecoveryOptions(),
     using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) -> RepairPlan {
+  ) throws(LogError) -> RepairPlan {
     let path = diagnosis.evidence.path
-    if diagnosis.isUninitialized { throw RecoveryError(.noLog, "\(path) contains no log") }
+    if diagnosis.isUninitialized { throw LogError(.noLog, "\(path) contains no log") }
     let rejected = diagnosis.findings.filter { $0.verdict.severity == .refused }
-    if !rejected.isEmpty { throw RecoveryError(blockedBy: rejected, path: path) }
+    if !rejected.isEmpty { throw LogError(blockedBy: rejected, path: path) }
     // Do not rebuild or discard data that may be intact but is currently unreadable.
     let readErrors = diagnosis.blockingReadErrors
-    if !readErrors.isEmpty { throw RecoveryError(blockedBy: readErrors, path: path) }
+    if !readErrors.isEmpty { throw LogError(blockedBy: readErrors, path: path) }
     if diagnosis.findings.isEmpty {
       return RepairPlan(
         steps: [], reasons: [], notes: [], losses: [], choices: [], isAccepted: true)
@@ -118,7 +118,7 @@ extension RepairPlan {
   private static func planRecovery(
     _ diagnosis: Diagnosis, in directory: any StorageDirectory, accepting: [Loss],
     _ options: RecoveryOptions, using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) -> RepairPlan {
+  ) throws(LogError) -> RepairPlan {
     let evidence = diagnosis.evidence
     let plan = try RecoveryPlan.make(
       for: diagnosis, in: directory, options: options, using: &generator)
@@ -150,10 +150,10 @@ extension RepairPlan {
   /// consent.
   static func readError(
     _ sector: Range<Int>, of name: String, path: String, _ affectedData: String, loss: Loss? = nil
-  ) -> RecoveryError {
+  ) -> LogError {
     let alternative =
       loss.map { ", or discard the data with `--accept-loss \($0.argumentValue)`" } ?? ""
-    return RecoveryError(
+    return LogError(
       .storage,
       "\(path)/\(name): read error at byte \(sector.lowerBound) (\(sector.count) bytes); the log "
         + "was not modified because \(affectedData) may still be intact; copy the directory to "
@@ -163,7 +163,7 @@ extension RepairPlan {
   /// Returns the steps that durably copy the named files to `quarantine/`.
   static func backupSteps(
     _ names: [String], beforeEdit edit: UInt64, in directory: any StorageDirectory
-  ) throws(RecoveryError) -> [DiskStep] {
+  ) throws(LogError) -> [DiskStep] {
     let quarantine = DirectoryEvidence.FileNames.quarantine
     var steps: [DiskStep] = [.makeDirectory(quarantine)]
     for name in names {

@@ -10,7 +10,7 @@ extension RepairPlanner {
   mutating func build(
     _ chain: SegmentChain, _ kept: SegmentChain.Selection,
     using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     let wasClosed = !rebuildsManifest && state.isClosed
     var records: [SegmentRecord] = []
     for (i, link) in chain.links.enumerated() {
@@ -140,7 +140,7 @@ extension RepairPlanner {
   private mutating func rebuild(
     _ link: ChainLink, _ range: ClosedRange<LogIndex>, previousTerm: Term, reason: String,
     using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) -> SegmentRecord {
+  ) throws(LogError) -> SegmentRecord {
     lastSequence += 1
     let header = SegmentHeader(
       purpose: .rebuilt, group: state.group, uid: freshUID(using: &generator),
@@ -156,7 +156,7 @@ extension RepairPlanner {
         try copy.append(batch, from: file, seed: link.header.seed)
       }
     } catch {
-      throw RecoveryError(.corrupt, "\(link.fileName) cannot be rebuilt: \(error)")
+      throw LogError(.corrupt, "\(link.fileName) cannot be rebuilt: \(error)")
     }
     let segment = copy.sealed()
     segmentSteps += segment.writeSteps + segment.renameSteps

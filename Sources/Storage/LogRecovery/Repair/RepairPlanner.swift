@@ -57,14 +57,14 @@ struct RepairPlanner {
 
   mutating func plan(
     _ keep: RepairPlan.Keep, using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     try resolveIdentity(using: &generator)
     let chain = try makeChain()
     reasons += chain.reasons
     guard let first = chain.links.first,
       !manifests.isEmpty || chain.links.contains(where: { $0.scan != nil })
     else {
-      throw RecoveryError(
+      throw LogError(
         .lost, "\(evidence.path) contains no readable segment to rebuild the log from")
     }
     // If the manifests disagree, use the lower first index, which keeps more entries.
@@ -92,7 +92,7 @@ struct RepairPlanner {
   /// increments the boot counter and may use another segment sequence number.
   private func requireCounterMargin(
     _ chain: SegmentChain, through index: LogIndex
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     var opened = state
     let boot = (state.boots.last?.counter ?? 0).addingReportingOverflow(1)
     opened.boots.append(Boot(counter: boot.overflow ? .max : boot.partialValue, random: 0))
@@ -112,11 +112,11 @@ struct RepairPlanner {
 
   /// Throws if an empty last segment records a previous term above the last entry's term. Recovery
   /// would refuse to open such a log.
-  private func requireConsistentTerms(through index: LogIndex) throws(RecoveryError) {
+  private func requireConsistentTerms(through index: LogIndex) throws(LogError) {
     guard let last = state.segments.last, index < last.firstIndex else { return }
     let term = state.segments.compactMap(\.end?.termRuns.last?.term).last ?? state.previousTerm
     guard last.previousTerm <= term else {
-      throw RecoveryError(
+      throw LogError(
         .corrupt,
         "\(evidence.path) was not modified: \(last.fileName) records previous term "
           + "\(last.previousTerm), but entry \(index) has term \(term); use `--keep` to keep the "
@@ -126,7 +126,7 @@ struct RepairPlanner {
 
   /// Returns the steps that back up files, create segments, write any loss record, replace the
   /// manifests and quarantine removed segments, in that order.
-  func allSteps() throws(RecoveryError) -> [DiskStep] {
+  func allSteps() throws(LogError) -> [DiskStep] {
     let quarantine = DirectoryEvidence.FileNames.quarantine
     let backupNames = Set(ManifestHeader.names + filesToBackUp)
     let names = evidence.files.filter { $0.isRegular && backupNames.contains($0.name) }.map(\.name)
@@ -170,12 +170,12 @@ struct RepairPlanner {
   /// one.
   private mutating func resolveIdentity(
     using generator: inout some RandomNumberGenerator
-  ) throws(RecoveryError) {
+  ) throws(LogError) {
     let groups = Set(
       evidence.unlistedFiles.compactMap(\.scan?.header.group)
         + evidence.manifests.compactMap(\.scan?.state.group))
     if groups.count > 1 {
-      throw RecoveryError(
+      throw LogError(
         .foreign,
         "\(evidence.path) contains segments or manifests from \(groups.count) clusters; move the "
           + "files of the other clusters out of the directory")
@@ -199,7 +199,7 @@ struct RepairPlanner {
   }
 
   /// Arranges the listed and unlisted segments in log order.
-  private func makeChain() throws(RecoveryError) -> SegmentChain {
+  private func makeChain() throws(LogError) -> SegmentChain {
     var chain = SegmentChain(shutdown: shutdown)
     let listed = try listedLinks()
     let (unlisted, orphans) = try unlistedLinks(after: listed)
@@ -216,7 +216,7 @@ struct RepairPlanner {
   }
 
   /// Reads the segments that the manifest lists.
-  private func listedLinks() throws(RecoveryError) -> [ChainLink] {
+  private func listedLinks() throws(LogError) -> [ChainLink] {
     var links: [ChainLink] = []
     for segment in evidence.segments {
       let isExpectedSegment = segment.header == .valid || segment.header == .corrupt
@@ -236,7 +236,7 @@ struct RepairPlanner {
   /// `orphans`. Otherwise, `orphans` is empty and the next recovery handles those segments.
   private func unlistedLinks(
     after listed: [ChainLink]
-  ) throws(RecoveryError) -> (links: [ChainLink], orphans: [ChainLink]) {
+  ) throws(LogError) -> (links: [ChainLink], orphans: [ChainLink]) {
     // An unlisted segment can belong to the log only if it is newer than every listed segment.
     let lastListedSequence = listed.map(\.sequence).max() ?? 0
     let continuationIndex = evidence.unlistedFiles.filter { $0.content == .continuesLog }
@@ -272,12 +272,12 @@ struct RepairPlanner {
 
   /// Throws if reading the file's header fails with an I/O error, because the segment may still be
   /// intact.
-  private func requireReadableHeader(_ name: String) throws(RecoveryError) {
+  private func requireReadableHeader(_ name: String) throws(LogError) {
     let header: TolerantRead
     do throws(StorageError) {
       header = try directory.open(name, .read).readTolerantly(Layout.segmentHeader, at: 0)
     } catch {
-      throw RecoveryError(error)
+      throw LogError(error)
     }
     if let sector = header.unreadable.first {
       throw RepairPlan.readError(sector, of: name, path: evidence.path, "the segment's entries")
@@ -285,7 +285,7 @@ struct RepairPlanner {
   }
 
   /// Reads a segment's footer and all its frames.
-  private func read(_ unread: ChainLink) throws(RecoveryError) -> ChainLink {
+  private func read(_ unread: ChainLink) throws(LogError) -> ChainLink {
     var link = unread
     if link.record?.end == nil {
       link.syncedOrdinal = evidence.watermark.durableOrdinal(of: link.header.uid)
@@ -315,11 +315,11 @@ struct RepairPlanner {
         link.hasDiscardedTail = true
       }
     } catch {
-      throw RecoveryError(error)
+      throw LogError(error)
     }
     try link.requireNoReadErrors(path: evidence.path, unless: acceptedLosses)
     if let error = link.scan?.unsupported {
-      throw RecoveryError(
+      throw LogError(
         .unsupported,
         "\(evidence.path)/\(link.fileName) at byte \(error.offset): \(error.message); use the "
           + "raftlog version that wrote this file")

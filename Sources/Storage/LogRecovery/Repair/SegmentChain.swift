@@ -157,7 +157,7 @@ struct ChainLink {
   /// may still be intact.
   ///
   /// Read errors in free space or in a tail that recovery would discard are ignored.
-  func requireNoReadErrors(path: String, unless accepted: [Loss]) throws(RecoveryError) {
+  func requireNoReadErrors(path: String, unless accepted: [Loss]) throws(LogError) {
     for segmentBreak in scan?.breaks ?? [] where segmentBreak.shape != .zeros {
       guard let scan, let sector = scan.firstUnreadableRange(at: segmentBreak) else { continue }
       let loss = scan.loss(at: segmentBreak, durableThrough: watermark)

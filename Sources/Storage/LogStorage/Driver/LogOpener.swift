@@ -164,19 +164,15 @@ package enum LogOpener {
       // Refuse to open a cluster node's log as a standalone log. The rest of the cluster relies on
       // its contents, so only the node may write to it.
       guard options.isMember || !evidence.belongsToNode else {
-        throw RecoveryError(
+        throw LogError(
           .foreign,
           "\(directory.path) belongs to a cluster node and was not modified; append through the "
             + "node (`raftlog serve` or ClusterNode), or choose another directory")
       }
       return try RecoveryPlan.make(
         for: Diagnosis(evidence), in: directory, options: options, using: &random)
-    } catch let error as RecoveryError {
-      throw LogError(error)
-    } catch let error as StorageError {
-      throw LogError(error)
     } catch {
-      preconditionFailure("unexpected error type: \(error)")
+      throw LogError(wrapping: error)
     }
   }
 

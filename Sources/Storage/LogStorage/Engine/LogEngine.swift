@@ -408,7 +408,7 @@ package struct LogEngine: ~Copyable {
     guard index >= max(firstIndex - 1, compactingThrough) else {
       let first = max(firstIndex, compactingThrough + 1)
       throw LogError(
-        compacted: "cannot truncate after entry \(index): the log begins at \(first)",
+        trimmed: "cannot truncate after entry \(index): the log begins at \(first)",
         firstIndex: first)
     }
     guard index <= lastIndex else {

@@ -73,11 +73,11 @@ package struct SegmentReadRequest: Sendable {
   ) throws(LogError) -> [StoredBatch] {
     do {
       return try read(bytesMax, directory.open(record.fileName, .read), directory.path, cache)
-    } catch let error as RecoveryError {
+    } catch let error as LogError {
       // The cached index may come from a faulty read, so reload it next time.
       cache.clear()
       if let salvaged = try? salvage(in: directory) { return [salvaged] }
-      throw LogError(error)
+      throw error
     } catch let error as StorageError {
       guard error.isNotFound else { throw LogError(error) }
       throw LogError(.trimmed, "entry \(first) was compacted during the read")
@@ -170,7 +170,7 @@ package struct SegmentReadRequest: Sendable {
       if result.isEmpty { throw error }
     }
     guard result.first?.indices.lowerBound == first else {
-      throw RecoveryError(.corrupt, "entry \(first) cannot be read from \(path)/\(record.fileName)")
+      throw LogError(.corrupt, "entry \(first) cannot be read from \(path)/\(record.fileName)")
     }
     return result
   }

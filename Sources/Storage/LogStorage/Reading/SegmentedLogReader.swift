@@ -151,7 +151,7 @@ final class SegmentedLogReader: Sendable {
       guard index > 0 else { throw LogError(.outOfRange, "invalid index 0: indices start at 1") }
       guard index >= state.engine.firstIndex else {
         throw LogError(
-          compacted: "entry \(index) was compacted; the log begins at \(state.engine.firstIndex)",
+          trimmed: "entry \(index) was compacted; the log begins at \(state.engine.firstIndex)",
           firstIndex: state.engine.firstIndex)
       }
       guard index <= state.engine.writtenIndex else {
@@ -213,14 +213,8 @@ final class SegmentedLogReader: Sendable {
         throw Self.missingEntryError(range.lowerBound, in: slice)
       }
       return entries
-    } catch let error as LogError {
-      throw error
-    } catch let error as RecoveryError {
-      throw LogError(error)
-    } catch let error as StorageError {
-      throw LogError(error)
     } catch {
-      preconditionFailure("unexpected error type: \(error)")
+      throw LogError(wrapping: error)
     }
   }
 

@@ -81,12 +81,8 @@ package struct SnapshotSelector<File: Sendable>: Sendable {
       }
       var executor = DiskExecutor(directory: directory)
       try executor.run(steps + [.syncDirectory(quarantine), .syncDirectory(nil)])
-    } catch let error as RecoveryError {
-      throw LogError(error)
-    } catch let error as StorageError {
-      throw LogError(error)
     } catch {
-      preconditionFailure("unexpected error type: \(error)")
+      throw LogError(wrapping: error)
     }
   }
 }

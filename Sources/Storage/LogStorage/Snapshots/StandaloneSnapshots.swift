@@ -91,7 +91,7 @@ package final class StandaloneSnapshots: Sendable {
     let covered = state.withLock { max($0.newest?.index ?? 0, $0.pending.max() ?? 0) }
     guard index < covered else { return }
     throw LogError(
-      compacted: "cannot truncate after entry \(index): a snapshot covers entry \(covered)",
+      trimmed: "cannot truncate after entry \(index): a snapshot covers entry \(covered)",
       firstIndex: covered + 1)
   }
 
@@ -116,7 +116,7 @@ package final class StandaloneSnapshots: Sendable {
       let first = max(engine.firstIndex, engine.compactingThrough + 1)
       guard index + 1 >= first || newest != nil else {
         throw LogError(
-          compacted: "cannot save a snapshot through entry \(index): the log begins at \(first)",
+          trimmed: "cannot save a snapshot through entry \(index): the log begins at \(first)",
           firstIndex: first)
       }
       state.withLock { $0.pending.append(index) }

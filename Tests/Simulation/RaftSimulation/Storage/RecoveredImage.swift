@@ -63,7 +63,7 @@ struct RecoveredImage {
       return model
     } catch let failure as SimulationFailure {
       throw failure
-    } catch let error as RecoveryError where toleratesCorruption && error.code == .corrupt {
+    } catch let error as LogError where toleratesCorruption && error.code == .corrupt {
       return nil
     } catch {
       throw SimulationFailure(description: "the recovered log cannot be read: \(error)")

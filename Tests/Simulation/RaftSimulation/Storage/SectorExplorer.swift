@@ -206,7 +206,7 @@ package struct SectorExplorer {
       return
     }
     var replayed: Set<LogIndex> = []
-    var errors: [RecoveryError] = []
+    var errors: [LogError] = []
     try view.replay(onDamage: { errors.append($0) }) { entries in
       for entry in entries {
         guard log.model.contains(entry) else {
@@ -235,7 +235,7 @@ package struct SectorExplorer {
   ) throws(SimulationFailure) {
     var random = SplitMix64(seed: 1)
     let plan: RepairPlan
-    do throws(RecoveryError) {
+    do throws(LogError) {
       plan = try RepairPlan.make(
         for: diagnosis, in: disk, accepting: [], keep: .before, using: &random)
     } catch {

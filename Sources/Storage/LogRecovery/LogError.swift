@@ -1,8 +1,7 @@
 public import LogFormat
 public import LogIO
-public import LogRecovery
 
-/// An error from opening, reading or modifying a log.
+/// An error from opening, reading, modifying or repairing a log.
 ///
 /// Use `code` to decide how to handle the error:
 ///
@@ -110,7 +109,7 @@ public struct LogError: Error, Sendable {
   public var message: String { content.message }
   /// The failed system call that caused the error, if any.
   public var storageError: StorageError? { content.storageError }
-  /// The recovery findings that prevented the log from opening. Empty for other errors.
+  /// The recovery findings that caused the error, if any.
   public var findings: [Finding] { content.findings }
   /// For `trimmed`, the first index that can still be read or, for a truncation, deleted.
   public var firstIndex: LogIndex? { code == .trimmed ? content.index : nil }
@@ -127,77 +126,13 @@ public struct LogError: Error, Sendable {
   }
 
   /// Creates a `trimmed` error.
-  init(compacted message: String, firstIndex: LogIndex) {
+  package init(trimmed message: String, firstIndex: LogIndex) {
     content = Content(.trimmed, message, nil, [], index: firstIndex)
   }
 
   /// Creates a `codec` error.
-  init(codec error: any Error, _ message: String, index: LogIndex? = nil) {
+  package init(codec error: any Error, _ message: String, index: LogIndex? = nil) {
     content = Content(.codec, "\(message): \(error)", nil, [], index: index, underlyingError: error)
-  }
-
-  /// The error for a task that was cancelled before its request was accepted.
-  static var cancelledEarly: LogError {
-    LogError(.cancelled, "the task was cancelled; the log was not modified")
-  }
-
-  /// Classifies the error of a disk job as `diskFull` or `poisoned`.
-  ///
-  /// A failed sync always poisons the log, even with `ENOSPC`: the kernel may have marked the pages
-  /// clean, so a retry could succeed without writing them.
-  init(writing error: StorageError) {
-    if error.isOutOfSpace && !error.isSyncFailure {
-      self.init(
-        .diskFull,
-        "\(error); the request failed, but earlier entries are intact; free disk space and retry",
-        storageError: error)
-    } else {
-      self.init(poisoning: error)
-    }
-  }
-
-  /// Creates a non-fatal error for a new file that could not be created or renamed.
-  ///
-  /// `name` is the file's intended final name. The file was not part of the log yet.
-  init(creatingFile error: StorageError, name: String) {
-    let directory = error.path.split(separator: "/", omittingEmptySubsequences: false).dropLast()
-    let path = (directory + [name[...]]).joined(separator: "/")
-    self.init(
-      .storage,
-      "\(error); the request failed because \(path) could not be created, but earlier entries are "
-        + "intact; move any conflicting file or fix the directory permissions, then retry",
-      storageError: error)
-  }
-
-  /// Creates a `poisoned` error for a failed write or sync, or for an inaccessible required file.
-  init(poisoning error: StorageError) {
-    if error.hadNoEffect {
-      self.init(
-        .poisoned,
-        "\(error); the log is poisoned because it requires this file; check for a conflicting "
-          + "file or wrong permissions, then reopen the log", storageError: error)
-      return
-    }
-    self.init(
-      .poisoned,
-      "\(error); the log is poisoned because its state on disk is unknown; check the device, "
-        + "then reopen the log", storageError: error)
-  }
-
-  /// Converts a recovery error, preserving its message, findings and underlying error.
-  public init(_ error: RecoveryError) {
-    let code: Code =
-      switch error.code {
-      case .lost: .lost
-      case .unsupported: .unsupported
-      case .foreign: .foreign
-      case .noLog: .noLog
-      case .notALogDirectory: .notALogDirectory
-      case .trimmed: .trimmed
-      case .storage: .storage
-      default: .corrupt
-      }
-    self.init(code, error.message, storageError: error.storageError, findings: error.findings)
   }
 
   /// Converts a failed system call to an error with the code `locked`, `diskFull` or `storage`.
@@ -213,9 +148,51 @@ public struct LogError: Error, Sendable {
       self.init(.storage, "\(error)", storageError: error)
     }
   }
-}
 
-extension LogError {
+  /// Converts an error from any of the storage modules.
+  package init(wrapping error: any Error) {
+    switch error {
+    case let error as LogError: self = error
+    case let error as StorageError: self.init(error)
+    case let error as FormatError: self.init(.corrupt, error.message)
+    default: preconditionFailure("unexpected error type: \(error)")
+    }
+  }
+
+  /// Creates the error for a cluster member that has lost its hard state.
+  package init(
+    voteLostIn diagnosis: Diagnosis,
+    because reason: String = "the two vote files are unusable or contradict each other"
+  ) {
+    self.init(
+      .corrupt,
+      "\(diagnosis.evidence.path) was not modified: its vote is lost because \(reason); opening "
+        + "it could let this member vote twice in a term and lose committed entries; replace this "
+        + "member by joining a new node and using `raftlog members replace` or "
+        + "ClusterNode.add(_:at:replacing:), or, if it is the cluster's only member, run `raftlog recover-quorum`",
+      findings: diagnosis.findings)
+  }
+
+  /// Creates an error that describes the most severe of `findings`, which must not be empty.
+  package init(blockedBy findings: [Finding], path: String) {
+    let mostSevere = findings.max { $0.severity < $1.severity }!
+    let code: Code =
+      switch mostSevere.verdict {
+      // A read error takes precedence over the verdict, because the data may still be intact.
+      case _ where mostSevere.failure != nil: .storage
+      case .unsupported: .unsupported
+      case .foreign: .foreign
+      case .lostFile, .manifestLost: .lost
+      default: .corrupt
+      }
+    let more = findings.count > 1 ? " (and \(findings.count - 1) more)" : ""
+    self.init(
+      code,
+      "cannot open \(path): \(mostSevere)\(more); \(mostSevere.verdict.action); "
+        + "run `walinspect explain \(path)` for details",
+      storageError: mostSevere.failure?.error, findings: findings)
+  }
+
   /// Whether a retry may succeed. This is `true` if a system call failed for a reason that is not
   /// specific to the file, such as a shortage of file descriptors or memory.
   ///
