@@ -188,21 +188,44 @@ package struct SegmentFooter: Hashable, Sendable {
     guard CRC32C.checksum(index) == indexChecksum else {
       throw FormatError(.badChecksum, "batch index checksum mismatch", at: termRunsEnd)
     }
-    var rows = ByteReader(index)
-    batches.reserveCapacity(batchCount)
+    batches = try Self.unverifiedBatches(in: bytes, header: header)
+    guard batches.count == batchCount else {
+      throw FormatError(.inconsistent, "batch index lists an empty batch", at: termRunsEnd)
+    }
+  }
+
+  /// Decodes the batch index of the footer at the start of `bytes` without verifying its checksum.
+  /// Rows without entries are omitted.
+  package static func unverifiedBatches(in bytes: RawSpan, header: SegmentHeader)
+    throws(FormatError) -> [BatchLocation]
+  {
+    var reader = ByteReader(bytes)
+    try reader.skip(12)
+    let runs = Int(try reader.u32())
+    let batchCount = Int(try reader.u32())
+    try reader.skip(fixedBytes + termRunBytes * runs - reader.offset)
+    var batches: [BatchLocation] = []
+    batches.reserveCapacity(min(batchCount, bytes.byteCount / 16))
     for _ in 0..<batchCount {
-      let page = Int(try rows.u32())
-      let ordinal = try rows.u32()
-      let first = header.firstIndex + LogIndex(try rows.u32())
-      let entries = try rows.u32()
-      guard entries > 0 else {
-        throw FormatError(.inconsistent, "batch index lists an empty batch", at: termRunsEnd)
-      }
+      let page = Int(try reader.u32())
+      let ordinal = try reader.u32()
+      let first = header.firstIndex + LogIndex(try reader.u32())
+      let entries = try reader.u32()
+      guard entries > 0 else { continue }
       batches.append(
         BatchLocation(
           offset: page * Layout.page, ordinal: ordinal, firstIndex: first,
           lastIndex: first + LogIndex(entries) - 1))
     }
+    return batches
+  }
+
+  /// Returns whether `batches` has the count and checksum that the footer at the start of `bytes`
+  /// records for its batch index.
+  package func matchesIndexChecksum(in bytes: Bytes, header: SegmentHeader) -> Bool {
+    let encodable = header.firstIndex..<header.firstIndex + LogIndex(UInt32.max)
+    return batches.allSatisfy { encodable.contains($0.firstIndex) }
+      && encoded(header: header)[16..<24] == bytes[16..<24]
   }
 
   /// Returns the size of the footer that starts at file offset `offset`. The size is computed from

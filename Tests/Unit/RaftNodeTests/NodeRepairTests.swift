@@ -18,7 +18,6 @@ import Testing
     options.engine.segmentBytes = 32 << 10
     options.engine.initialSegmentBytes = 32 << 10
     options.engine.reserveBytes = 0
-    options.engine.tailCacheBytesMax = 0
     options.raft.tailBytesMax = 1
     var policy = SnapshotPolicy.onRequest
     (policy.entriesKept, policy.bytesKept) = (0, 0)

@@ -36,7 +36,7 @@ struct NodeState: ~Copyable {
     if let batches = entryCache.batches(from: index, through: last, bytesMax: bytesMax) {
       return .memory(batches)
     }
-    return engine.readRequest(from: index).map { .disk($0.ending(at: last)) }
+    return engine.readRequest(from: index, through: last).map { .disk($0) }
   }
 
   /// The snapshot to use if the newest one becomes corrupt.

@@ -275,15 +275,24 @@ public struct LogView: Sendable {
 }
 
 /// The batch locations of a segment, loaded on demand.
-package struct SegmentIndex {
+package struct SegmentIndex: Sendable {
   package let batches: [BatchLocation]
   /// The read errors encountered while loading. If set, `batches` may be incomplete.
   package let failure: ReadFailure?
 
+  package init(batches: [BatchLocation], failure: ReadFailure?) {
+    self.batches = batches
+    self.failure = failure
+  }
+
   /// Loads the batch locations from the footer. Scans the frames instead if the footer is missing,
   /// invalid or has a different digest than the manifest records.
+  ///
+  /// The index omits the batches that a lost frame may have replaced (see `CurrentBatches`), unless
+  /// `keepsUnproven` is set because the caller can recognize replaced entries.
   package static func load(
-    _ record: SegmentRecord, header: SegmentHeader, from file: any StorageFile
+    _ record: SegmentRecord, header: SegmentHeader, from file: any StorageFile,
+    keepsUnproven: Bool = false
   ) throws(StorageError) -> SegmentIndex {
     if let seal = record.seal,
       let footer = try? SegmentFooter.read(file, size: seal.size, header: header),
@@ -292,7 +301,11 @@ package struct SegmentIndex {
       return SegmentIndex(batches: footer.batches, failure: nil)
     }
     let scan = try SegmentScan.scan(file, header: header, limit: record.end?.offset)
-    return SegmentIndex(batches: scan.readableBatches, failure: scan.failure)
+    guard let end = record.end, scan.end.checksum != end.checksum, !keepsUnproven else {
+      return SegmentIndex(batches: scan.readableBatches, failure: scan.failure)
+    }
+    let batches = try CurrentBatches.find(in: file, header: header, end: end, seal: record.seal)
+    return SegmentIndex(batches: batches, failure: scan.failure)
   }
 
   /// Returns the batch locations, or throws if a read error may have left them incomplete.

@@ -79,7 +79,7 @@ public struct EngineOptions: Sendable {
   /// The capacity of the in-memory cache of recently written batches. The default is 1 MiB.
   ///
   /// Writes bypass the page cache, so readers at the end of the log rely on this cache to avoid
-  /// disk reads. Set this to 0 to disable it.
+  /// disk reads. Set this to 0 to disable it. A cluster node does not use this cache.
   public var tailCacheBytesMax: Int = 1 << 20
   /// The disk quota, including preallocated space and the reserve. The default is `nil` (no quota).
   ///

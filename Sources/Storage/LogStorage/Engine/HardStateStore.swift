@@ -26,7 +26,7 @@ struct HardStateStore: ~Copyable {
   private(set) var durableGeneration: UInt64
   /// Whether a vote file is damaged, so that the next write must replace both files.
   private(set) var needsRewrite = false
-  private let isClusterMember: Bool
+  let isClusterMember: Bool
 
   init(_ opened: OpenedLog) {
     let contents = Contents(hardState: opened.hardState, lossRecord: opened.lossRecord)

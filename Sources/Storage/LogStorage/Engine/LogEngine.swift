@@ -114,7 +114,8 @@ package struct LogEngine: ~Copyable {
     watermarkWriter = WatermarkWriter(opened, interval: options.watermarkInterval)
     reserve = SpaceReserve(bytes: options.reserveBytes, existingBytes: opened.reserveBytes)
     allocator = SegmentAllocator(options: options, lastSequence: opened.lastSequence, seed: seed)
-    tailCache = TailCache(bytesMax: options.tailCacheBytesMax)
+    // A node reads its newest entries from its own cache, which also has the unwritten ones.
+    tailCache = TailCache(bytesMax: opened.isClusterMember ? 0 : options.tailCacheBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
     writeProgress = WriteProgress(
       durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
@@ -122,6 +123,8 @@ package struct LogEngine: ~Copyable {
   }
 
   // MARK: State
+
+  var isClusterMember: Bool { hardStateStore.isClusterMember }
 
   /// The durable manifest.
   package var manifest: ManifestState {

@@ -9,7 +9,7 @@ import Synchronization
 /// without a footer. The cache key is the segment's entire manifest record, so any change to that
 /// record causes a cache miss.
 package final class BatchIndexCache: Sendable {
-  private typealias Item = (record: SegmentRecord, batches: [BatchLocation])
+  private typealias Item = (record: SegmentRecord, index: SegmentIndex)
 
   private static let segmentsMax = 16
   private let bytesMax: Int
@@ -20,25 +20,24 @@ package final class BatchIndexCache: Sendable {
   package init(bytesMax: Int = 4 << 20) { self.bytesMax = bytesMax }
 
   /// Returns the batch index of `record`, calling `load` on a cache miss.
-  func batches(
-    of record: SegmentRecord, _ load: () throws -> [BatchLocation]
-  ) rethrows -> [BatchLocation] {
-    let cached = items.withLock { items in
-      items.lastIndex { $0.record == record }.map { items.remove(at: $0).batches }
-    }
-    let batches = try cached ?? load()
+  func index(
+    of record: SegmentRecord, _ load: () throws -> SegmentIndex
+  ) rethrows -> SegmentIndex {
+    let cached = items.withLock { items in items.last { $0.record == record }?.index }
+    let index = try cached ?? load()
     items.withLock { items in
-      items.append((record, batches))
+      items.removeAll { $0.record.uid == record.uid }
+      items.append((record, index))
       var bytes = items.reduce(0) { $0 + Self.bytes(of: $1) }
       while items.count > (bytes > bytesMax ? 1 : Self.segmentsMax) {
         bytes -= Self.bytes(of: items.removeFirst())
       }
     }
-    return batches
+    return index
   }
 
   private static func bytes(of item: Item) -> Int {
-    item.batches.capacity * MemoryLayout<BatchLocation>.stride
+    item.index.batches.capacity * MemoryLayout<BatchLocation>.stride
   }
 
   /// Empties the cache and frees its memory.

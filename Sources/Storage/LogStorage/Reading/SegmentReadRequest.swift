@@ -14,34 +14,42 @@ package struct StoredBatch: Sendable {
   }
 }
 
-/// Describes a read of consecutive batches from one segment.
+/// Describes a read of consecutive entries from one segment. Every disk read of an open log, whether
+/// standalone or replicated, is such a request.
 ///
 /// Another thread can execute the request while the engine continues. The read returns the entries
-/// that the log contained when the request was created. If the file no longer exists, the read
-/// assumes that compaction deleted it and throws `trimmed`.
+/// that the log contained when the request was created. If it fails after the first batch, it
+/// returns what it has, and the caller's next read starts at the batch that failed.
+///
+/// Invariant: a read never returns an entry that a later frame replaced, even if that frame is lost.
+/// In a member's log, the term reveals such an entry (Log Matching, Raft paper, section 5.3). A
+/// standalone log has no such rule, so its batch index must prove each batch to be current.
 package struct SegmentReadRequest: Sendable {
-  private let record: SegmentRecord
+  let record: SegmentRecord
   private let header: SegmentHeader
+  private let isClusterMember: Bool
   /// The batch locations, or `nil` if they must be loaded from the file.
   private let batches: [BatchLocation]?
-  private let first: LogIndex
-  private var last: LogIndex
+  private let indices: ClosedRange<LogIndex>
   /// The term of the first entry, if the read may return part of a corrupt batch.
   private var salvagedTerm: Term?
 
   /// The maximum number of batch locations to copy from the engine.
   private static let locationsMax = 1024
 
-  init(
-    _ record: SegmentRecord, group: UID, batches: [BatchLocation]?, from first: LogIndex,
-    to last: LogIndex
+  private var first: LogIndex { indices.lowerBound }
+
+  fileprivate init(
+    _ record: SegmentRecord, of engine: borrowing LogEngine, indices: ClosedRange<LogIndex>
   ) {
     self.record = record
-    header = record.header(group: group)
-    let start = batches?.partitioningIndex { $0.lastIndex >= first } ?? 0
-    self.batches = batches.map { Array($0[start...].prefix(Self.locationsMax)) }
-    self.first = first
-    self.last = last
+    self.indices = indices
+    header = record.header(group: engine.group)
+    isClusterMember = engine.isClusterMember
+    // If the request shared the engine's array, the next append would have to copy all of it.
+    batches = engine.batches(of: record.uid).map {
+      Array($0.overlapping(indices).prefix(Self.locationsMax))
+    }
   }
 
   /// Returns a copy of the request that falls back to the intact entries of a corrupt batch. `term`
@@ -49,13 +57,6 @@ package struct SegmentReadRequest: Sendable {
   package func salvaging(term: Term?) -> SegmentReadRequest {
     var request = self
     request.salvagedTerm = term
-    return request
-  }
-
-  /// Returns a copy of the request that reads no further than `index`.
-  package func ending(at index: LogIndex) -> SegmentReadRequest {
-    var request = self
-    request.last = min(last, index)
     return request
   }
 
@@ -71,18 +72,45 @@ package struct SegmentReadRequest: Sendable {
   package func read(
     bytesMax: Int, in directory: any StorageDirectory, _ cache: BatchIndexCache = BatchIndexCache()
   ) throws(LogError) -> [StoredBatch] {
+    var (result, bytes) = ([StoredBatch](), 0)
     do {
-      return try read(bytesMax, directory.open(record.fileName, .read), directory.path, cache)
-    } catch let error as LogError {
-      // The cached index may come from a faulty read, so reload it next time.
-      cache.clear()
-      if let salvaged = try? salvage(in: directory) { return [salvaged] }
-      throw error
-    } catch let error as StorageError {
-      guard error.isNotFound else { throw LogError(error) }
+      try forEachBatch(in: directory, cache, through: indices.upperBound) { _ in
+        Self.windowBytes(toRead: bytesMax)
+      } read: { reader, location, range throws(LogError) in
+        let batch = try reader.verifiedBatch(at: location)
+        bytes += batch.bytes.count
+        if bytes > bytesMax, !result.isEmpty { return false }
+        let end = range.upperBound
+        try requireCurrent(term: try? batch.termRuns(from: end).first?.term, at: end, in: directory)
+        result.append(StoredBatch(batch, range))
+        return true
+      }
+      return result
+    } catch let error as StorageError where error.isNotFound {
       throw LogError(.trimmed, "entry \(first) was compacted during the read")
     } catch {
-      preconditionFailure("unexpected error type: \(error)")
+      if error is LogError, let salvaged = try? salvage(in: directory) { return [salvaged] }
+      throw LogError(wrapping: error)
+    }
+  }
+
+  /// Passes the requested entries to `visit`, one batch at a time, until it returns `false`.
+  ///
+  /// `bytesExpected` is the amount to read ahead. A missing file is a `storage` error.
+  func readEntries(
+    bytesExpected: Int, in directory: any StorageDirectory, _ cache: BatchIndexCache,
+    into visit: ([Entry]) -> Bool
+  ) throws(LogError) {
+    do {
+      try forEachBatch(in: directory, cache, through: indices.upperBound) { _ in
+        Self.windowBytes(toRead: bytesExpected)
+      } read: { reader, location, range throws(LogError) in
+        let entries = try reader.entries(at: location, in: range)
+        try requireCurrent(term: entries.last?.term, at: range.upperBound, in: directory)
+        return visit(entries)
+      }
+    } catch {
+      throw LogError(wrapping: error)
     }
   }
 
@@ -96,45 +124,81 @@ package struct SegmentReadRequest: Sendable {
     through wanted: LogIndex, bytesMax: Int, in directory: any StorageDirectory,
     _ cache: BatchIndexCache
   ) -> [Entry]? {
-    guard let file = try? directory.open(record.fileName, .read),
-      let all = try? locations(in: file, cache)
-    else { return nil }
-    let start = all.partitioningIndex { $0.lastIndex >= first }
-    let batches = all[start...].prefix { $0.firstIndex <= min(wanted, last) }
-    // Read many small batches with few system calls.
-    let span = (batches.last?.offset ?? 0) - (batches.first?.offset ?? 0) + Layout.page
-    let windowBytes = span <= 4 * Layout.page * batches.count ? min(span, bytesMax) : Layout.page
-    guard var reader = try? BatchReader(file, header: header, path: "", windowBytes: windowBytes)
-    else { return nil }
+    guard wanted >= first else { return nil }
     var (entries, bytes) = ([Entry](), 0)
-    for location in batches where bytes < bytesMax {
-      let (next, end) = (first + LogIndex(entries.count), min(last, location.lastIndex))
-      guard location.firstIndex <= next, next <= min(wanted, end),
-        let found = try? reader.sparseEntries(
-          at: location, in: next...min(wanted, end), lastIfWhole: end),
-        let final = found.last, isCurrent(term: final.term, at: final.index)
-      else { break }
+    try? forEachBatch(in: directory, cache, through: min(wanted, indices.upperBound)) { batches in
+      // Read many small batches with few system calls.
+      let span = (batches.last?.offset ?? 0) - (batches.first?.offset ?? 0) + Layout.page
+      return span <= 4 * Layout.page * batches.count ? min(span, bytesMax) : Layout.page
+    } read: { reader, location, range throws(LogError) in
+      let found = try reader.sparseEntries(
+        at: location, in: range, lastIfWhole: min(indices.upperBound, location.lastIndex))
+      guard let final = found.last else { return false }
+      try requireCurrent(term: final.term, at: final.index, in: directory)
       entries += found
       bytes += found.reduce(Layout.page) { $0 + $1.payload.count }
+      return bytes < bytesMax
     }
     return entries.isEmpty ? nil : entries
   }
 
-  /// Returns `false` for an entry that has been replaced. A scan that missed a damaged truncation
-  /// frame lists such entries.
-  private func isCurrent(term: @autoclosure () -> Term?, at index: LogIndex) -> Bool {
-    record.end?.termRuns.last { $0.firstIndex <= index }.map { $0.term == term() } ?? true
+  private static func windowBytes(toRead bytes: Int) -> Int { min(1 << 20, max(64 << 10, bytes)) }
+
+  /// Calls `read` with each batch and its requested entries through `last`, until it returns
+  /// `false`. `windowBytes` chooses the buffer size for those batches.
+  ///
+  /// - Throws: `StorageError` if the file is inaccessible, or `LogError` if the first batch cannot
+  ///   be read.
+  private func forEachBatch(
+    in directory: any StorageDirectory, _ cache: BatchIndexCache, through last: LogIndex,
+    windowBytes: (ArraySlice<BatchLocation>) -> Int,
+    read: (inout BatchReader, BatchLocation, ClosedRange<LogIndex>) throws(LogError) -> Bool
+  ) throws {
+    let file = try directory.open(record.fileName, .read)
+    let index =
+      try batches.map { SegmentIndex(batches: $0, failure: nil) }
+      ?? cache.index(of: record) {
+        try SegmentIndex.load(record, header: header, from: file, keepsUnproven: isClusterMember)
+      }
+    let locations = index.batches.overlapping(first...last)
+    var reader = try BatchReader(
+      file, header: header, path: path(in: directory), windowBytes: windowBytes(locations))
+    var next = first
+    do throws(LogError) {
+      for location in locations {
+        // An index that was rebuilt from a damaged file can have gaps.
+        let end = min(last, location.lastIndex)
+        guard location.firstIndex <= next, next <= end else { break }
+        guard try read(&reader, location, next...end) else { return }
+        next = end + 1
+      }
+      if next == first { throw index.failure.map { LogError($0.error) } ?? missing(in: directory) }
+    } catch {
+      guard next == first else { return }
+      // The cached index may come from a faulty read, so reload it next time.
+      cache.clear()
+      throw error
+    }
   }
 
-  private func locations(in file: any StorageFile, _ cache: BatchIndexCache) throws
-    -> [BatchLocation]
-  {
-    try batches
-      ?? cache.batches(of: record) {
-        // After a read error, the index still locates the other batches. A read that starts at an
-        // omitted batch fails and clears the cache.
-        try SegmentIndex.load(record, header: header, from: file).batches
-      }
+  /// Throws if the manifest records another term for the entry at `index`, which has therefore been
+  /// replaced.
+  private func requireCurrent(
+    term: @autoclosure () -> Term?, at index: LogIndex, in directory: any StorageDirectory
+  ) throws(LogError) {
+    guard let run = record.end?.termRuns.last(where: { $0.firstIndex <= index }) else { return }
+    guard run.term == term() else { throw missing(in: directory) }
+  }
+
+  private func missing(in directory: any StorageDirectory) -> LogError {
+    LogError(
+      .corrupt,
+      "entry \(first) cannot be read from \(path(in: directory)): it is corrupt, or a corrupt "
+        + "frame may have replaced it; run `walinspect explain \(directory.path)` for details")
+  }
+
+  private func path(in directory: any StorageDirectory) -> String {
+    "\(directory.path)/\(record.fileName)"
   }
 
   /// Returns the consecutive intact entries at the start of the requested range, re-encoded as one
@@ -145,73 +209,32 @@ package struct SegmentReadRequest: Sendable {
       directory.open(record.fileName, .read), header: header, limit: record.end?.offset)
     while let item = try frames.next() {
       guard let batch = item.batch, batch.header.indices.contains(first) else { continue }
-      let entries = zip(first..., batch.intactEntries(in: first...last))
+      let entries = zip(first..., batch.intactEntries(in: indices))
         .prefix { $0 == $1.index && $1.term == salvagedTerm }.map(\.1)
       guard let end = entries.last?.index else { continue }
       return StoredBatch(try Batch(encoding: entries, group: header.group), first...end)
     }
     return nil
   }
-
-  private func read(
-    _ bytesMax: Int, _ file: any StorageFile, _ path: String, _ cache: BatchIndexCache
-  ) throws -> [StoredBatch] {
-    let batches = try locations(in: file, cache)
-    var reader = try BatchReader(
-      file, header: header, path: "\(path)/\(record.fileName)",
-      windowBytes: min(1 << 20, max(64 << 10, bytesMax)))
-    var result: [StoredBatch] = []
-    do {
-      let start = batches.partitioningIndex { $0.lastIndex >= first }
-      try read(batches[start...], bytesMax, &reader, &result)
-    } catch {
-      // If some batches were read before the error, return them. The caller's next read starts at
-      // the batch that failed, and throws if that batch fails again.
-      if result.isEmpty { throw error }
-    }
-    guard result.first?.indices.lowerBound == first else {
-      throw LogError(.corrupt, "entry \(first) cannot be read from \(path)/\(record.fileName)")
-    }
-    return result
-  }
-
-  private func read(
-    _ batches: ArraySlice<BatchLocation>, _ bytesMax: Int, _ reader: inout BatchReader,
-    _ result: inout [StoredBatch]
-  ) throws {
-    var bytes = 0
-    var next = first
-    for location in batches where location.firstIndex <= last {
-      // A batch index that was built by scanning the file omits corrupt batches, so it can have
-      // gaps. Stop at a gap. A read that starts in the gap reports the corruption.
-      guard location.firstIndex <= next else { break }
-      let batch = try reader.verifiedBatch(at: location)
-      bytes += batch.bytes.count
-      if bytes > bytesMax, !result.isEmpty { break }
-      let indices = max(first, location.firstIndex)...min(last, location.lastIndex)
-      let end = indices.upperBound
-      guard
-        isCurrent(
-          term: batch.header.indices.contains(end)
-            ? try? batch.termRuns(from: end).first?.term : nil,
-          at: end)
-      else { break }
-      result.append(StoredBatch(batch, indices))
-      next = indices.upperBound + 1
-    }
-  }
 }
 
 extension LogEngine {
-  /// Returns a request that reads from `index` toward the end of its segment.
+  /// Returns a request that reads from `index` through `last` or the end of the entry's segment.
   ///
-  /// Returns `nil` if the entry is compacted or not written yet.
-  package func readRequest(from index: LogIndex) -> SegmentReadRequest? {
-    guard index >= manifest.firstIndex, index <= writtenIndex else { return nil }
-    let segments = manifest.segments
-    let record = segments[segments.partitioningIndex { ($0.end?.index ?? .max) >= index }]
-    return SegmentReadRequest(
-      record, group: group, batches: batches(of: record.uid), from: index,
-      to: record.end?.index ?? writtenIndex)
+  /// Returns `nil` if the entry is compacted, not written yet or after `last`.
+  package func readRequest(from index: LogIndex, through last: LogIndex = .max)
+    -> SegmentReadRequest?
+  {
+    guard index <= last, let record = segment(containing: index) else { return nil }
+    let end = min(last, record.end?.index ?? writtenIndex)
+    return SegmentReadRequest(record, of: self, indices: index...end)
+  }
+}
+
+extension [BatchLocation] {
+  /// Returns the batches that contain entries in `range`.
+  fileprivate func overlapping(_ range: ClosedRange<LogIndex>) -> ArraySlice<BatchLocation> {
+    let rest = self[partitioningIndex { $0.lastIndex >= range.lowerBound }...]
+    return rest[..<rest.partitioningIndex { $0.firstIndex > range.upperBound }]
   }
 }
