@@ -30,6 +30,15 @@ def test_intact_entries_of_a_corrupt_batch_are_recovered(sample):
     assert result.stdout == numbers(1, first - 1) + numbers(first + 4, 800)
 
 
+@pytest.mark.parametrize("offset", [20, 64 + 24], ids=["frame header", "batch header"])
+def test_one_flipped_bit_in_a_header_loses_nothing(sample, offset):
+    byte = sample.first_segment.read_bytes()[FIRST_FRAME + offset]
+    overwrite(sample.first_segment, FIRST_FRAME + offset, bytes([byte ^ 1]))
+    result = salvage(sample, Exit.OK)
+    assert result.stdout == numbers(1, 800)
+    assert has_line(result.stderr, "entries 1-100 cannot be read")
+
+
 def test_missing_active_segment_is_a_gap_with_unknown_end(sample):
     sample.active_segment.unlink()
     assert reported_gaps(salvage(sample)) == [(sample.active["firstIndex"], None)]

@@ -192,7 +192,7 @@ struct SegmentFixture {
 
   /// Reads the entries at `locations` from the file.
   func entries(at locations: [BatchLocation]) throws -> [Entry] {
-    var reader = try BatchReader(
+    var reader = try FrameReader(
       try disk.open(name, .read), header: header, path: name, windowBytes: 1 << 16)
     return try locations.flatMap { try reader.entries(at: $0, in: $0.firstIndex...$0.lastIndex) }
   }

@@ -74,7 +74,7 @@ import Testing
   @Test func replayWarnsEvenIfItStopsBeforeLostFrame() throws {
     var (log, frame) = try makeTruncatedLog()
     try log.close()
-    try log.segment.flipBit(at: frame.offset + 17)
+    try log.segment.zeroSector(0, of: frame)
     let view = try #require(LogView(try log.diagnose(), in: log.disk))
     for to: LogIndex in [5, 18, .max] {
       var indices: [LogIndex] = []
@@ -90,6 +90,13 @@ import Testing
       }
       #expect(indices == Array(1...min(to, 18)))
     }
+  }
+
+  @Test func replayOmitsEntriesThatAFrameWithOneFlippedBitTruncated() throws {
+    var (log, frame) = try makeTruncatedLog()
+    try log.close()
+    try log.segment.flipBit(at: frame.offset + 17)
+    #expect(try log.indices == Array(1...10))
   }
 
   /// There is no warning if a valid batch or truncation follows the lost frame, because it shows

@@ -17,7 +17,7 @@ package import Raft
 package struct QuorumRecovery: Sendable {
   /// The state in which the survivor would start.
   package let survivor: NodeRecovery
-  /// The position of the last entry to copy, which precedes the first unreadable entry.
+  /// The position of the last entry to copy, which precedes the first unreadable or replaced one.
   package private(set) var last = LogPosition()
   /// The entry after which the new log starts. The entries from there to the snapshot are readable.
   package private(set) var boundary = LogPosition()
@@ -87,7 +87,7 @@ package struct QuorumRecovery: Sendable {
         Diagnosis(evidence), in: directory, fallbackVote: Self.fallbackVote(evidence))
       try requireSnapshot()
       boundary = try findBoundary()
-      last = try replay { _ in }
+      last = try replay(from: boundary.index + 1) { _ in } ?? boundary
     } catch {
       throw LogError(wrapping: error)
     }
@@ -159,19 +159,34 @@ package struct QuorumRecovery: Sendable {
       limit: end.offset)
   }
 
-  /// Passes the entries between the boundary and the first unreadable entry to `body`, in batches.
+  /// Passes the entries that the new cluster would have in `range` to `body`, in batches.
+  package func read(_ range: ClosedRange<LogIndex>, into body: ([Entry]) throws -> Void) throws {
+    _ = try replay(
+      from: max(range.lowerBound, boundary.index + 1), through: min(range.upperBound, last.index),
+      body)
+  }
+
+  /// Passes the entries from `first` through `limit` to `body`, in batches, and stops at the first
+  /// one that is unreadable or has been replaced.
   ///
-  /// - Returns: The position of the last such entry, or of the boundary if there is none.
-  private func replay(_ body: ([Entry]) throws -> Void) throws -> LogPosition {
+  /// - Returns: The position of the last entry passed, or `nil` if there is none.
+  private func replay(
+    from first: LogIndex, through limit: LogIndex = .max, _ body: ([Entry]) throws -> Void
+  ) throws -> LogPosition? {
     let log = survivor.log
-    var last = boundary
-    guard log.terms.contains(snapshot) else { return last }
-    for segment in log.sources {
-      guard let end = segment.end, end.index > last.index else { continue }
-      guard segment.previousIndex <= last.index, var frames = try frames(of: segment) else { break }
-      while let item = try frames.next() {
+    guard log.terms.contains(snapshot) else { return nil }
+    var last: LogPosition?
+    var next: LogIndex { last.map { $0.index + 1 } ?? first }
+    for segment in log.sources where next <= limit {
+      guard let end = segment.end, end.index >= next else { continue }
+      guard segment.firstIndex <= next, var frames = try frames(of: segment) else { break }
+      let batches = try log.survivingBatches(ifOutdated: segment, in: directory)
+      while next <= limit, let item = try frames.next() {
+        // The entries in the snapshot are committed, so nothing has replaced them.
+        let current = max(batches?.lastIndex(inFrame: item.frame.ordinal) ?? .max, snapshot.index)
         guard let batch = item.batch,
-          let stored = log.terms.entries(of: batch, from: last.index + 1, through: end.index)
+          let stored = log.terms.entries(
+            of: batch, from: next, through: min(end.index, current, limit))
         else { continue }
         let entries = zip(stored.indices, batch.intactEntries(in: stored.indices))
           .prefix { $0 == $1.index }.map(\.1)
@@ -208,10 +223,11 @@ package struct QuorumRecovery: Sendable {
       options: options.engine, seed: seed, reporter: reporter)
     defer { log.reportWarnings(to: reporter) }
     do {
-      let copied = try replay { entries in
-        try log.append(entries)
-        progress(entries[entries.count - 1].index)
-      }
+      let copied =
+        try replay(from: boundary.index + 1) { entries in
+          try log.append(entries)
+          progress(entries[entries.count - 1].index)
+        } ?? boundary
       guard copied == last, copied.index >= snapshot.index else {
         throw LogError(
           .corrupt,

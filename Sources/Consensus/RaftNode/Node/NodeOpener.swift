@@ -55,7 +55,7 @@ package struct OpenedNode: ~Copyable {
   package let options: NodeOptions
   /// The snapshot from which to restore the state machine, or `nil` to start with an empty state.
   package let snapshot: SnapshotFile?
-  var engine: LogEngine
+  package var engine: LogEngine
   let baseConfiguration: ConfigurationEntry
   let configurations: [ConfigurationEntry]
   let olderSnapshots: [SnapshotName]

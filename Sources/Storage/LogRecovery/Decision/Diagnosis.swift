@@ -18,6 +18,12 @@ package struct Diagnosis: Sendable {
   /// The findings that prevent a standalone log from opening.
   package var blockingFindings: [Finding] { findings.filter(\.verdict.preventsOpen) }
 
+  /// Whether the manifest is known to list all segments of the log.
+  package var isManifestCurrent: Bool {
+    let verdicts: [Verdict] = [.corruptManifest, .manifestLost, .unlistedContinuation]
+    return !isManifestUnreadable && !findings.contains { verdicts.contains($0.verdict) }
+  }
+
   /// Whether no log has been created in the directory yet.
   package var isUninitialized: Bool { findings.contains { $0.verdict == .uninitialized } }
 

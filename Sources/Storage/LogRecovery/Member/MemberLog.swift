@@ -100,13 +100,19 @@ package struct MemberLog: Sendable {
     if isLossAmbiguous { loss = nil }
   }
 
+  /// Determines which entries of one of the `sources` have been replaced. Returns `nil` if `terms`
+  /// already shows that, which it may not after a loss: it can then be an earlier state of the log.
+  package func survivingBatches(
+    ifOutdated source: SegmentRecord, in directory: any StorageDirectory
+  ) throws(StorageError) -> SurvivingBatches? {
+    guard loss != nil, isRebuilt || source.uid == sources.last?.uid else { return nil }
+    return try SurvivingLog(diagnosis, in: directory).batches(of: source.fileName)
+  }
+
   private mutating func recover(_ snapshot: LogPosition, _ directory: any StorageDirectory)
     throws(StorageError)
   {
-    let manifestVerdicts: [Verdict] = [.corruptManifest, .manifestLost, .unlistedContinuation]
-    guard let active = evidence.segments.last, !diagnosis.isManifestUnreadable,
-      !diagnosis.findings.contains(where: { manifestVerdicts.contains($0.verdict) })
-    else {
+    guard let active = evidence.segments.last, diagnosis.isManifestCurrent else {
       recordLoss(upperBound: nil)
       state.boots = [Boot(afterLosing: state.boots, vote: vote)]
       return try rebuild(from: boundary, directory)

@@ -135,7 +135,7 @@ extension RecoveryPlanner {
     var copy = SegmentCopy(header: header)
     guard let tail else { return copy }
     let record = tail.source
-    let seed = record.header(group: state.group).seed
+    let source = record.header(group: state.group)
     let file: any StorageFile
     do {
       file = try directory.open(record.fileName, .read)
@@ -145,7 +145,7 @@ extension RecoveryPlanner {
     for var location in tail.batches where location.lastIndex >= header.firstIndex {
       location.firstIndex = max(location.firstIndex, header.firstIndex)
       do throws(FormatError) {
-        try copy.append(location, from: file, seed: seed)
+        try copy.append(location, from: file, header: source)
       } catch {
         // The batch was valid during the scan, so the device returned inconsistent data.
         throw LogError(

@@ -1,6 +1,6 @@
 import LogBuffers
 package import LogFormat
-package import LogIO
+import LogIO
 
 /// Builds a new segment in memory by wrapping existing batch bodies, unchanged, in new frames.
 ///
@@ -30,10 +30,10 @@ package struct SegmentCopy {
 
   /// Reads the batch at `location`, verifies all its checksums again and appends it.
   mutating func append(
-    _ location: BatchLocation, from file: any StorageFile, seed source: FrameSeed
+    _ location: BatchLocation, from file: any StorageFile, header source: SegmentHeader
   ) throws(FormatError) {
     try append(
-      try file.batch(at: location, seed: source), location.firstIndex...location.lastIndex)
+      try file.batch(at: location, header: source), location.firstIndex...location.lastIndex)
   }
 
   /// Appends the entries at `indices` from a verified batch, which must contain all of them.
@@ -106,43 +106,5 @@ package struct SegmentCopy {
     end.offset += bytes.count
     end.ordinal = frame.ordinal
     end.checksum = frame.checksum
-  }
-}
-
-extension StorageFile {
-  /// Reads the batch at `location` and verifies the frame header and the batch's checksums.
-  package func batch(
-    at location: BatchLocation, seed: FrameSeed
-  ) throws(FormatError) -> Batch {
-    let offset = location.offset
-    do {
-      // Tolerate read errors, because they may affect only padding.
-      let page = try readTolerantly(Layout.page, at: offset).bytes
-      let frame = try Frame(decoding: page.span, seed: seed)
-      let bytes =
-        frame.extent > page.count ? try readTolerantly(frame.extent, at: offset).bytes : page
-      guard bytes.count >= Layout.frameHeader + frame.bodyBytes else {
-        throw FormatError(.truncated, "file ends in the middle of a batch", at: offset)
-      }
-      let batch = try Batch(bytes[Layout.frameHeader..<Layout.frameHeader + frame.bodyBytes])
-      guard batch.header.checksum == frame.bodyChecksum else {
-        throw FormatError(.inconsistent, "batch header does not match the frame header", at: offset)
-      }
-      guard frame.ordinal == location.ordinal, batch.header.firstIndex <= location.firstIndex,
-        location.lastIndex <= batch.header.lastIndex
-      else {
-        throw FormatError(
-          .inconsistent,
-          "found frame \(frame.ordinal) with \(RangeFormat.entries(batch.header.indices)), "
-            + "expected frame \(location.ordinal) with "
-            + RangeFormat.entries(location.firstIndex, location.lastIndex), at: offset)
-      }
-      try batch.verifyChecksums()
-      return batch
-    } catch let error as FormatError {
-      throw error
-    } catch {
-      throw FormatError(.truncated, "\(error)", at: offset)
-    }
   }
 }

@@ -49,12 +49,7 @@ struct CurrentBatches {
       }
       previous = frame
       if let index = frame.truncateAfter { surviving.clamp(to: index) }
-      if let batch = item.header {
-        surviving.appendReplacing(
-          BatchLocation(
-            offset: item.offset, ordinal: frame.ordinal,
-            firstIndex: batch.firstIndex + LogIndex(frame.skip), lastIndex: batch.lastIndex))
-      }
+      if let location = item.location { surviving.appendReplacing(location) }
       if item.header != nil || frame.kind != .batch {
         identified.insert(contentsOf: item.offset..<item.offset + frame.extent)
       }

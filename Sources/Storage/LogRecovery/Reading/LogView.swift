@@ -23,6 +23,8 @@ public struct LogView: Sendable {
     /// Whether the file is missing or contains a different segment.
     var isMissing = false
     var failure: ReadFailure?
+    /// Whether damage may hide a truncation from the scan that produced `batches`.
+    var mayListReplacedEntries = false
 
     /// Returns the batch locations, loading them if necessary. Adds any read errors to `failure`.
     fileprivate mutating func loadBatches(
@@ -51,6 +53,7 @@ public struct LogView: Sendable {
   /// covers the valid prefix. False if the active segment has damage that prevents opening, because
   /// the list then also reflects the frames after the break.
   private var isActiveIntact = true
+  private let diagnosis: Diagnosis
   private let directory: any StorageDirectory
 
   /// Creates a view from a diagnosis.
@@ -77,6 +80,7 @@ public struct LogView: Sendable {
       return nil
     }
     self.state = state
+    self.diagnosis = diagnosis
     self.directory = directory
     firstIndex = state.firstIndex
     var segments: [SegmentView] = []
@@ -111,7 +115,8 @@ public struct LogView: Sendable {
           endsInDamage: endsInDamage,
           possiblyTruncated: Self.possiblyTruncated(blockingFindings, in: record.fileName),
           isMissing: segment.fileBytes == nil || segment.header == .otherSegment,
-          failure: ReadFailure.merging(segment.failure, scan?.failure)))
+          failure: ReadFailure.merging(segment.failure, scan?.failure),
+          mayListReplacedEntries: !blockingFindings.isEmpty))
     }
     self.segments = segments
     active = diagnosis.evidence.segments.last?.retainedScan
@@ -151,12 +156,15 @@ public struct LogView: Sendable {
     let end = min(to, lastIndex)
     for var segment in segments where segment.lastIndex >= next && segment.record.firstIndex <= end
     {
-      let batches: [BatchLocation]
-      var reader: BatchReader
+      var batches: [BatchLocation]
+      var reader: FrameReader
       do throws(StorageError) {
         let file = try directory.open(segment.record.fileName, .read)
         batches = try segment.loadBatches(in: file)
-        reader = try BatchReader(
+        if segment.mayListReplacedEntries {
+          batches = try diagnosis.removingReplaced(from: batches, of: segment.record, in: directory)
+        }
+        reader = try FrameReader(
           file, header: segment.header, path: segment.record.fileName, windowBytes: 2 << 20)
       } catch {
         let damage = LogError(
@@ -217,6 +225,7 @@ public struct LogView: Sendable {
     if didGrow {
       isActiveIntact = true
       segments[last].endsInDamage = false
+      segments[last].mayListReplacedEntries = false
       segments[last].lastIndex = active!.end.index
       lastIndex = max(active!.end.index, firstIndex - 1)
     }
@@ -312,145 +321,6 @@ package struct SegmentIndex: Sendable {
   package func requireComplete() throws(StorageError) -> [BatchLocation] {
     if let failure { throw failure.error }
     return batches
-  }
-}
-
-/// Reads and verifies individual batches of one segment.
-package struct BatchReader {
-  private var window: FileWindow
-  private let header: SegmentHeader
-  private let seed: FrameSeed
-  private let path: String
-
-  /// Creates a reader that buffers `windowBytes` at a time. For sequential reads, choose a window
-  /// that spans several batches.
-  package init(
-    _ file: any StorageFile, header: SegmentHeader, path: String, windowBytes: Int
-  ) throws(StorageError) {
-    window = try FileWindow(file, windowBytes: windowBytes)
-    self.header = header
-    self.path = path
-    seed = header.seed
-  }
-
-  /// Returns all entries in `range` from the batch at `location`, which must cover that range.
-  package mutating func entries(
-    at location: BatchLocation, in range: ClosedRange<LogIndex>
-  ) throws(LogError) -> [Entry] {
-    try withErrorContext(range, at: location) { reader in
-      let batch = try reader.batch(at: location)
-      let entries = try batch.entries(in: range)
-      guard entries.count == Int(range.upperBound - range.lowerBound) + 1 else {
-        throw FormatError(
-          .inconsistent,
-          "batch contains only \(RangeFormat.entries(batch.header.indices))")
-      }
-      return entries
-    }
-  }
-
-  /// Returns the verified batch at `location` as stored, including any entries that are not part of
-  /// the log.
-  package mutating func verifiedBatch(at location: BatchLocation) throws(LogError) -> Batch {
-    try withErrorContext(location.firstIndex...location.lastIndex, at: location) { reader in
-      let batch = try reader.batch(at: location)
-      try batch.verifyChecksums()
-      return batch
-    }
-  }
-
-  /// Returns the entries in `range` from the batch at `location`, and reads as little else as
-  /// possible. A compressed batch must be read whole, so its entries through `lastIfWhole` are
-  /// returned as well.
-  package mutating func sparseEntries(
-    at location: BatchLocation, in range: ClosedRange<LogIndex>, lastIfWhole: LogIndex
-  ) throws(LogError) -> [Entry] {
-    try withErrorContext(range, at: location) { reader in
-      let frame = try reader.frame(at: location)
-      let body = location.offset + Layout.frameHeader
-      let prefix = try reader.window.bytes(body..<body + Layout.bodyHeader)
-      let header = try BatchHeader(decoding: prefix.span)
-      guard header.codec == .none else {
-        return try reader.batch(at: location).entries(in: range.lowerBound...lastIfWhole)
-      }
-      try reader.validate(header, of: frame, at: location)
-      return try header.entries(in: range) {
-        try reader.window.bytes(body + $0.lowerBound..<body + $0.upperBound)
-      }
-    }
-  }
-
-  /// Runs `body` and converts its errors to `LogError`, adding the affected range to decoding
-  /// errors.
-  private mutating func withErrorContext<T>(
-    _ range: ClosedRange<LogIndex>, at location: BatchLocation,
-    _ body: (inout BatchReader) throws -> T
-  ) throws(LogError) -> T {
-    do {
-      return try body(&self)
-    } catch let error as StorageError {
-      throw LogError(error)
-    } catch {
-      if let failure = readFailure(at: location.offset) {
-        throw LogError(
-          .storage,
-          "\(path): \(RangeFormat.entries(range)) cannot be read: \(failure)",
-          storageError: failure.error)
-      }
-      throw LogError(
-        .corrupt,
-        "\(path) at byte \(location.offset): \(RangeFormat.entries(range)) cannot be read: \(error)"
-      )
-    }
-  }
-
-  /// Returns the read errors within the frame at `offset`, or within its first sector if the frame
-  /// header is invalid.
-  private mutating func readFailure(at offset: Int) -> ReadFailure? {
-    let page = try? window.bytes(offset..<offset + Layout.page)
-    let frame = page.flatMap { try? Frame(decoding: $0.span, seed: seed) }
-    return window.failure?.within(offset..<offset + (frame?.extent ?? Layout.sector))
-  }
-
-  /// Reads the batch at `location` and checks that it belongs at that position.
-  ///
-  /// - Throws: `StorageError` if the read fails, or `FormatError` if a check fails.
-  private mutating func batch(at location: BatchLocation) throws -> Batch {
-    let frame = try frame(at: location)
-    let bytes = try window.bytes(location.offset..<location.offset + frame.extent)
-    // Only the body must be complete. Missing padding is harmless.
-    guard bytes.count >= Layout.frameHeader + frame.bodyBytes else {
-      throw FormatError(.truncated, "file ends in the middle of a batch")
-    }
-    let batch = try Batch(bytes[Layout.frameHeader..<Layout.frameHeader + frame.bodyBytes])
-    try validate(batch.header, of: frame, at: location)
-    return batch
-  }
-
-  private mutating func frame(at location: BatchLocation) throws -> Frame {
-    let page = try window.bytes(location.offset..<location.offset + Layout.page)
-    let frame = try Frame(decoding: page.span, seed: seed)
-    guard frame.ordinal == location.ordinal else {
-      throw FormatError(
-        .inconsistent, "found frame \(frame.ordinal), expected frame \(location.ordinal)")
-    }
-    return frame
-  }
-
-  private func validate(_ batch: BatchHeader, of frame: Frame, at location: BatchLocation)
-    throws(FormatError)
-  {
-    guard batch.checksum == frame.bodyChecksum, batch.group == header.group else {
-      throw FormatError(.inconsistent, "batch header does not match its frame or segment")
-    }
-    // The stored batch must cover the expected range, but may contain additional entries.
-    let first = batch.firstIndex + LogIndex(frame.skip)
-    guard first <= location.firstIndex, batch.lastIndex >= location.lastIndex else {
-      throw FormatError(
-        .inconsistent,
-        "batch contains \(RangeFormat.entries(first, batch.lastIndex)), expected "
-          + "\(RangeFormat.entries(location.firstIndex, location.lastIndex))")
-    }
   }
 }
 

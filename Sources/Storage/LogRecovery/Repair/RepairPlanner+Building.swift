@@ -153,7 +153,7 @@ extension RepairPlanner {
       where batch.lastIndex >= range.lowerBound && batch.firstIndex <= range.upperBound {
         batch.firstIndex = max(batch.firstIndex, range.lowerBound)
         batch.lastIndex = min(batch.lastIndex, range.upperBound)
-        try copy.append(batch, from: file, seed: link.header.seed)
+        try copy.append(batch, from: file, header: link.header)
       }
     } catch {
       throw LogError(.corrupt, "\(link.fileName) cannot be rebuilt: \(error)")

@@ -49,15 +49,20 @@ extension SegmentEvidence {
       mayHaveUnreadableProof: scan?.mayHaveUnreadableProof(for: segmentBreak) == true)
   }
 
+  /// Returns the break from which recovery would discard the rest of an active segment.
+  func discardPoint(_ shutdown: BreakFacts.Shutdown) -> SegmentBreak? {
+    guard isActive else { return nil }
+    return scan?.breaks.first {
+      $0.shape != .zeros && !Verdict.decide(.segmentBreak(facts(of: $0, shutdown))).preventsOpen
+    }
+  }
+
   /// Sets `retainedScan` by excluding the tail that recovery would discard.
   mutating func computeRetainedScan(
     shutdown: BreakFacts.Shutdown, group: UID, in directory: any StorageDirectory
   ) throws(StorageError) {
     retainedScan = scan
-    let discardPoint = scan?.breaks.first {
-      $0.shape != .zeros && !Verdict.decide(.segmentBreak(facts(of: $0, shutdown))).preventsOpen
-    }
-    guard let scan, let discardPoint, isActive else { return }
+    guard let scan, let discardPoint = discardPoint(shutdown) else { return }
     do {
       retainedScan = try scan.discardingTail(
         from: discardPoint, of: directory.open(record.fileName, .read))

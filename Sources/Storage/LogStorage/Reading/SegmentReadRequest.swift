@@ -152,7 +152,7 @@ package struct SegmentReadRequest: Sendable {
   private func forEachBatch(
     in directory: any StorageDirectory, _ cache: BatchIndexCache, through last: LogIndex,
     windowBytes: (ArraySlice<BatchLocation>) -> Int,
-    read: (inout BatchReader, BatchLocation, ClosedRange<LogIndex>) throws(LogError) -> Bool
+    read: (inout FrameReader, BatchLocation, ClosedRange<LogIndex>) throws(LogError) -> Bool
   ) throws {
     let file = try directory.open(record.fileName, .read)
     let index =
@@ -161,7 +161,7 @@ package struct SegmentReadRequest: Sendable {
         try SegmentIndex.load(record, header: header, from: file, keepsUnproven: isClusterMember)
       }
     let locations = index.batches.overlapping(first...last)
-    var reader = try BatchReader(
+    var reader = try FrameReader(
       file, header: header, path: path(in: directory), windowBytes: windowBytes(locations))
     var next = first
     do throws(LogError) {

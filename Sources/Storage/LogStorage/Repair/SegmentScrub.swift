@@ -192,7 +192,7 @@ package struct SegmentScrub: Sendable {
   ) -> StoredBatch? {
     let i = batches.partitioningIndex { $0.lastIndex >= index }
     guard i < batches.count, batches[i].firstIndex <= index, let file,
-      let batch = try? file.batch(at: batches[i], seed: header.seed)
+      let batch = try? file.batch(at: batches[i], header: header)
     else { return nil }
     return terms.entries(of: batch, from: index, through: min(batches[i].lastIndex, end.index))
   }
@@ -232,7 +232,7 @@ package struct SegmentScrub: Sendable {
     return batch.map { StoredBatch($0, corrupt.indices) }
   }
 
-  /// Returns the corrupt batches whose headers are valid.
+  /// Returns the corrupt batches whose headers and entry tables are valid.
   private func corruptBatches(_ file: (any StorageFile)?, _ scan: SegmentScan?) -> [Batch] {
     var batches: [Batch] = []
     for segmentBreak in scan?.breaks ?? [] {
@@ -241,7 +241,7 @@ package struct SegmentScrub: Sendable {
         let body = try? file.readTolerantly(
           frame.bodyBytes, at: segmentBreak.offset + Layout.frameHeader
         ).bytes,
-        let batch = try? Batch(body), batch.header.checksum == frame.bodyChecksum
+        let batch = FrameBody(body, of: frame, group: header.group).batch
       else { continue }
       batches.append(batch)
     }

@@ -96,7 +96,7 @@ package struct IncomingSegment: Sendable {
     var entries: [Entry] = []
     for index in scan.configurations {
       let location = scan.batches[scan.batches.partitioningIndex { $0.lastIndex >= index }]
-      let batch = try file.batch(at: location, seed: scan.header.seed)
+      let batch = try file.batch(at: location, header: scan.header)
       entries += try batch.entries(in: index...index)
     }
     return entries

@@ -129,7 +129,7 @@ private struct SegmentPrinter {
     }
     let header = segment.record.header(group: manifest.group)
     let file = try inspection.directory.open(segment.record.fileName, .read)
-    let batches = try segment.batches(in: file, header: header)
+    let batches = try inspection.batches(of: segment, in: file, header: header)
     logBatches = Dictionary(batches.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
     try print(header)
     var regions = try RegionIterator(file, header: header)
@@ -204,29 +204,18 @@ private struct SegmentPrinter {
     }
   }
 
-  private mutating func print(_ frame: Frame, _ body: SegmentReader.Body, at offset: Int) throws {
+  private mutating func print(_ frame: Frame, _ body: FrameBody, at offset: Int) throws {
     let isInOrder = frame.ordinal == expectedOrdinal && frame.previousChecksum == previousChecksum
     expectedOrdinal = frame.ordinal &+ 1
     previousChecksum = frame.checksum
-    let (header, rows, error) = parts(of: body)
+    let (header, error) = (body.header, body.error)
     if range.isLimited {
       guard let header, header.indices.overlaps(range.indices) else { return }
     }
     if !entries.keys.isActive || error != nil {
       try print(frame, header, at: offset, isInOrder, error)
     }
-    guard let header, !rows.isEmpty else { return }
-    try print(rows, header, body, at: offset)
-  }
-
-  private func parts(
-    of body: SegmentReader.Body
-  ) -> (BatchHeader?, [BatchRow], FormatError?) {
-    switch body {
-    case .none: (nil, [], nil)
-    case .batch(let batch, let rows): (batch.header, rows, nil)
-    case .corrupt(let header, let rows, let error): (header, rows, error)
-    }
+    if let batch = body.batch { try print(batch, isCorrupt: error != nil, at: offset) }
   }
 
   private func print(
@@ -271,19 +260,16 @@ private struct SegmentPrinter {
 
   // MARK: Entries
 
-  private func print(
-    _ rows: [BatchRow], _ header: BatchHeader, _ body: SegmentReader.Body, at offset: Int
-  ) throws {
+  private func print(_ batch: Batch, isCorrupt: Bool, at offset: Int) throws {
     var payloads: [LogIndex: Bytes] = [:]
-    if case .batch(let batch, _) = body, let decoded = try? batch.entries() {
+    if !isCorrupt, let decoded = try? batch.entries() {
       for entry in decoded { payloads[entry.index] = entry.payload }
     }
     let location = logBatches[offset]
-    for (i, row) in rows.enumerated() {
-      let index = header.firstIndex + LogIndex(i)
-      guard range.indices.contains(index) else { continue }
+    for (index, row) in zip(batch.header.indices, try batch.rows())
+    where range.indices.contains(index) {
       var status = entryStatus(of: index, location)
-      if case .corrupt = body, location == nil || status == .live { status = .corrupt }
+      if isCorrupt, location == nil || status == .live { status = .corrupt }
       try entries.print(row, index, status, payloads[index])
     }
   }

@@ -25,8 +25,8 @@ struct Salvage: InspectCommand {
       on standard error. Entries in a corrupt batch are exported if they pass their own checksums, \
       unless the batch is compressed or its entry table is corrupt.
 
-      If the manifest is lost, segments are ordered by their headers. Entries missing from the \
-      start or end of the log may then go undetected.
+      If the manifest is lost or outdated, segments are ordered by their headers. Entries missing \
+      from the start or end of the log may then go undetected.
 
       Exit status: 0 no known gaps; 2 there are gaps, or some exported entries may have been \
       replaced by a later write.
@@ -47,12 +47,13 @@ struct Salvage: InspectCommand {
 
   func inspect(_ report: Report) throws -> ExitStatus {
     let original = try Inspection(options.path)
-    let inspection = try original.requireReadable()
+    var salvager = Salvager(original)
+    let log = try Self.readableLog(original, hasSegments: salvager.hasSegments)
     let target = try Self.openOutput(to)
     var salvaged = Output(target, name: to == "-" ? "standard output" : to)
     var tally: Tally
     do {
-      tally = try salvage(inspection, to: &salvaged)
+      tally = try salvage(original, log, &salvager, to: &salvaged)
       try salvaged.flush()
     } catch let error as OutputError where to != "-" {
       throw CommandFailure(
@@ -60,11 +61,6 @@ struct Salvage: InspectCommand {
         "\(error); delete \(to), then free disk space or choose another location and retry")
     }
     if to != "-" { try Self.finish(target, name: to) }
-    for file in original.evidence.unlistedFiles where file.content == .continuesLog {
-      Output.printDiagnostic(
-        "\(file.file.name) continues the log but is not in the manifest; "
-          + "run `walinspect salvage` on that file separately")
-    }
     // Also report losses that did not show up as gaps during the read.
     let known = KnownLosses(original)
     tally.report(
@@ -72,8 +68,10 @@ struct Salvage: InspectCommand {
     for note in known.notes { Output.printDiagnostic("note: \(note)") }
     tally.possiblyReplaced = original.findings.filter { $0.verdict == .ambiguousTail }.compactMap(
       \.possiblyTruncated)
+    if tally.missing.isEmpty { tally.possiblyReplaced += try salvager.possiblyReplaced() }
+    let isCertain = known.notes.isEmpty && original.diagnosis.isManifestCurrent
     let written = TextFormat.count(tally.entryCount, "entry", "entries")
-    Output.printDiagnostic("\(written) written, \(tally.summary(isCertain: known.notes.isEmpty))")
+    Output.printDiagnostic("\(written) written, \(tally.summary(isCertain: isCertain))")
     return tally.missing.isEmpty && tally.possiblyReplaced.isEmpty ? .clean : .corrupt
   }
 
@@ -83,8 +81,8 @@ struct Salvage: InspectCommand {
     /// The exported ranges in index order, with adjacent ranges merged.
     private(set) var written: [ClosedRange<LogIndex>] = []
     private(set) var missing: [Loss] = []
-    /// Exported entries that may be stale, because a frame in an ambiguous tail may have truncated
-    /// or replaced them.
+    /// Exported entries that may be stale, because a lost frame or a frame in an ambiguous tail may
+    /// have truncated or replaced them.
     var possiblyReplaced: [ClosedRange<LogIndex>] = []
 
     mutating func add(_ range: ClosedRange<LogIndex>) {
@@ -116,40 +114,80 @@ struct Salvage: InspectCommand {
     }
   }
 
-  private func salvage(_ inspection: Inspection, to output: inout Output) throws -> Tally {
-    let view = try inspection.view()
+  /// Returns the log as the other commands see it. Returns `nil` if they cannot read it, although it
+  /// `hasSegments`, or if they read it through an outdated manifest.
+  private static func readableLog(_ original: Inspection, hasSegments: Bool) throws
+    -> (inspection: Inspection, view: LogView)?
+  {
+    do {
+      let inspection = try original.requireReadable()
+      guard inspection.isReconstructed || original.diagnosis.isManifestCurrent else {
+        Output.printDiagnostic(
+          "\(original.path): the manifest is outdated; also reading the segments that it omits")
+        return nil
+      }
+      return (inspection, try inspection.view())
+    } catch let failure as CommandFailure where hasSegments && failure.status != .refused {
+      Output.printDiagnostic(failure.message)
+      return nil
+    }
+  }
+
+  private func salvage(
+    _ original: Inspection, _ log: (inspection: Inspection, view: LogView)?,
+    _ salvager: inout Salvager, to output: inout Output
+  ) throws -> Tally {
     let progress = ProgressLine("salvaging")
-    let count = Int(clamping: view.lastIndex &- view.firstIndex)
-    var salvager = BatchSalvager(inspection)
+    let start = log?.view.firstIndex ?? original.manifest?.firstIndex ?? salvager.firstIndex
     var tally = Tally()
-    var next = view.firstIndex
-    try view.replay(
-      onDamage: { damage in
-        progress.clear()
-        Output.printDiagnostic(damage.message)
-      },
-      into: { entries in
-        let (first, last) = (entries.first!.index, entries.last!.index)
-        if first > next {
+    var next = min(start, salvager.firstIndex)
+    var gaps: [Loss] = []
+    func write(_ entries: [Entry]) throws {
+      for entry in entries {
+        if entry.index > next { gaps.append(Loss(next...entry.index - 1)) }
+        try print(entry, to: &output)
+        tally.add(entry.index...entry.index)
+        next = entry.index + 1
+      }
+      if let view = log?.view {
+        progress.show(Int(clamping: next &- start), of: Int(clamping: view.lastIndex &- start))
+      }
+    }
+    /// Exports the salvageable entries through `limit`. The others are missing if they are known to
+    /// have existed, which they are through `end`, or from `next` onward if `end` is `nil`.
+    func salvageGap(through limit: LogIndex, end: LogIndex?) throws {
+      if next <= limit { try salvager.read(next...limit, into: write) }
+      if next <= end ?? .max { gaps.append(Loss(first: next, last: end)) }
+      if let end { next = max(next, end + 1) }
+      if !gaps.isEmpty { progress.clear() }
+      tally.report(gaps)
+      gaps = []
+    }
+
+    // The entries after the last readable one are unknown unless all segments could be examined.
+    let isExamined = original.manifest != nil && original.findings.allSatisfy { $0.failure == nil }
+    var end: LogIndex? = isExamined ? 0 : nil
+    if let (inspection, view) = log {
+      try view.replay(
+        onDamage: { damage in
           progress.clear()
-          try salvageGap(next, first - 1, from: &salvager, &tally, to: &output)
-        }
-        for entry in entries { try print(entry, to: &output) }
-        tally.add(first...last)
-        next = last + 1
-        progress.show(Int(clamping: last - view.firstIndex), of: count)
-        return true
-      })
+          Output.printDiagnostic(damage.message)
+        },
+        into: { entries in
+          // A synthesized manifest serves only to describe the damage.
+          guard !inspection.isReconstructed else { return true }
+          let previous = entries[0].index - 1
+          if next <= previous { try salvageGap(through: previous, end: previous) }
+          try write(entries)
+          return true
+        })
+      progress.clear()
+      let tail = Self.damagedTail(inspection, from: view.lastIndex + 1)
+      end = if let tail { tail.last } else { view.lastIndex }
+    }
+    // A running writer may have appended more entries, which are not part of this export.
+    try salvageGap(through: original.isLive ? end ?? .max : .max, end: end)
     progress.clear()
-    let tail = Self.damagedTail(inspection, from: max(view.lastIndex + 1, next))
-    if let tail, tail.isOpenEnded {
-      try salvageGap(next, nil, from: &salvager, &tally, to: &output)
-      return tally
-    }
-    if next <= view.lastIndex {
-      try salvageGap(next, view.lastIndex, from: &salvager, &tally, to: &output)
-    }
-    if let tail { try salvageGap(tail.first, tail.last, from: &salvager, &tally, to: &output) }
     return tally
   }
 
@@ -169,24 +207,6 @@ struct Salvage: InspectCommand {
       return Loss(first: max(first, index), last: finding.lastIndex)
     }
     return nil
-  }
-
-  /// Exports the salvageable entries from `first` through `last` and reports the rest as missing.
-  /// `last` is `nil` if the end of the gap is unknown.
-  private func salvageGap(
-    _ first: LogIndex, _ last: LogIndex?, from salvager: inout BatchSalvager, _ tally: inout Tally,
-    to output: inout Output
-  ) throws {
-    var missing: [Loss] = []
-    var next = first
-    for entry in try salvager.entries(in: first...(last ?? .max)) {
-      if entry.index > next { missing.append(Loss(next...entry.index - 1)) }
-      try print(entry, to: &output)
-      tally.add(entry.index...entry.index)
-      next = entry.index + 1
-    }
-    if last.map({ next <= $0 }) ?? true { missing.append(Loss(first: next, last: last)) }
-    tally.report(missing)
   }
 
   private func print(_ entry: Entry, to output: inout Output) throws {

@@ -21,6 +21,8 @@ struct DetachedSegment {
   private(set) var seal: SegmentSeal?
   /// The frame scan, or `nil` if a valid footer made the scan unnecessary.
   private var scan: SegmentScan?
+  /// The terms of the readable entries in `scan`, including those after a break.
+  private var termRuns: [TermRun] = []
   /// The file size in bytes to record in the synthesized manifest.
   ///
   /// If the file appears to have been truncated, its original size is unknown. The value is then
@@ -92,6 +94,16 @@ struct DetachedSegment {
     }
     let scan = try SegmentScan.scan(file, header: header, limit: footerOffset)
     self.scan = scan
+    termRuns = scan.termRuns.filter { $0.firstIndex <= scan.truncationAfterBreak ?? .max }
+    for location in scan.batchesAfterBreak {
+      let runs = try? file.batch(at: location, header: header).termRuns(from: location.firstIndex)
+      for run in runs ?? []
+      where run.firstIndex <= location.lastIndex && run.firstIndex >= header.firstIndex
+        && run.term > termRuns.last?.term ?? header.previousTerm
+      {
+        termRuns.append(run)
+      }
+    }
     let isSealed =
       try scan.end.offset == footerOffset || footer(in: file, at: scan.end.offset).isPresent
     if isSealed {
@@ -139,6 +151,7 @@ extension DetachedSegment {
     if let end { return end }
     guard let scan else { preconditionFailure("a segment without a footer must have been scanned") }
     var end = scan.end(at: scan.end.ordinal)
+    end.termRuns = termRuns
     if let last = scan.batchesAfterBreak.last {
       end.ordinal = max(end.ordinal, last.ordinal)
       end.offset = fileBytes
@@ -162,8 +175,12 @@ extension DetachedSegment {
     SegmentName(sequence: sequence, firstIndex: header.firstIndex).description
   }
 
-  /// Whether the segment contains no frames.
-  private var isEmpty: Bool { readableEnd.ordinal == 0 }
+  /// Whether the segment contains no frames. A damaged frame counts only if the writer appended it,
+  /// because it may otherwise be part of an interrupted copy.
+  private var isEmpty: Bool {
+    let isDamaged = scan?.breaks.contains { $0.shape != .zeros } ?? false
+    return readableEnd.ordinal == 0 && !(header.purpose == .roll && isDamaged)
+  }
 
   /// Builds the manifest record for this segment.
   ///
@@ -248,7 +265,7 @@ extension DetachedSegment {
   /// The ID of the placeholder segment, which exists only in memory.
   static let placeholderUID = UID(high: 0, low: 0)
 
-  /// Returns the segments that form the log, sorted by sequence number.
+  /// Returns the segments that form the log, in log order.
   ///
   /// A segment is omitted if any of the following is true:
   /// - Its group ID differs from that of the oldest segment.
@@ -259,10 +276,11 @@ extension DetachedSegment {
     var log: [DetachedSegment] = []
     for segment in ordered where segment.header.group == ordered[0].header.group {
       if segment.isEmpty, !log.isEmpty { continue }
-      while let last = log.last, last.header.firstIndex >= segment.header.firstIndex {
-        log.removeLast()
-      }
-      log.append(segment)
+      let first = segment.header.firstIndex
+      // The replacement for a corrupt segment may be in the middle of the log.
+      let last = segment.header.purpose == .repaired ? max(first, segment.readableEnd.index) : .max
+      log.removeAll { (first...last).contains($0.header.firstIndex) }
+      log.insert(segment, at: log.partitioningIndex { $0.header.firstIndex > first })
     }
     return log
   }

@@ -60,26 +60,22 @@ struct FingerprintCursor {
 
 /// The cursor's read state within one segment.
 private struct OpenSegment {
-  private var reader: SegmentReader
-  private let group: UID
+  private var reader: FrameReader
   private let batches: [BatchLocation]
   private var position = 0
-  /// The fingerprints of the batch at `position`, once loaded. An element is `nil` if the entry
-  /// failed verification.
-  private var entries: [EntryFingerprint?]?
-  private var entriesFirstIndex: LogIndex = 0
+  /// The remaining intact entries of the batch at `position`, once loaded.
+  private var entries: ArraySlice<Entry>?
 
   /// Returns `nil` if the file is missing, cannot be opened, or is not the expected segment.
   init?(_ segment: SegmentEvidence, in inspection: Inspection) throws {
     guard let manifest = inspection.manifest, !segment.isUnopenable,
       segment.header == .valid || segment.header == .corrupt
     else { return nil }
-    group = manifest.group
-    let header = segment.record.header(group: group)
+    let header = segment.record.header(group: manifest.group)
     do throws(StorageError) {
       let file = try inspection.directory.open(segment.record.fileName, .read)
-      batches = try segment.batches(in: file, header: header)
-      reader = try SegmentReader(file, header: header)
+      batches = try inspection.batches(of: segment, in: file, header: header)
+      reader = try FrameReader(file, header: header)
     } catch {
       guard error.isNotFound else { throw error }
       return nil
@@ -94,62 +90,40 @@ private struct OpenSegment {
     guard position < batches.count else { return .unreadable(through: last) }
     let batch = batches[position]
     if index < batch.firstIndex { return .unreadable(through: min(last, batch.firstIndex - 1)) }
-    if entries == nil { try load(batch) }
-    guard let entries, index >= entriesFirstIndex, index - entriesFirstIndex < entries.count else {
-      return .unreadable(through: min(last, batch.lastIndex))
+    if entries == nil { entries = try intactEntries(at: batch)[...] }
+    entries = entries?.drop { $0.index < index }
+    guard let entry = entries?.first, entry.index == index else {
+      let next = entries?.first?.index ?? batch.lastIndex + 1
+      return .unreadable(through: min(last, next - 1))
     }
-    let slot = Int(index - entriesFirstIndex)
-    if let entry = entries[slot] { return .entry(entry) }
-    let unreadableCount = entries[slot...].prefix { $0 == nil }.count
-    return .unreadable(through: min(last, batch.lastIndex, index + LogIndex(unreadableCount) - 1))
+    return .entry(
+      EntryFingerprint(
+        term: entry.term, kind: entry.kind, length: entry.payload.count, checksum: entry.checksum))
   }
 
-  private mutating func load(_ location: BatchLocation) throws {
-    entries = []
-    guard let frame = try reader.frame(at: location.offset), frame.ordinal == location.ordinal,
-      frame.kind == .batch
-    else { return }
-    let start = location.offset + Layout.frameHeader
-    let bytes = try reader.bytes(start..<start + frame.bodyBytes)
-    guard let batch = try? Batch(bytes), batch.header.checksum == frame.bodyChecksum,
-      batch.header.group == group, let rows = try? batch.rows()
-    else { return }
-    entriesFirstIndex = batch.header.firstIndex
-    entries = zip(rows, batch.verifyPayloads(rows)).map { row, isVerified in
-      isVerified
-        ? EntryFingerprint(
-          term: row.term, kind: row.kind, length: row.length, checksum: row.checksum) : nil
-    }
+  private mutating func intactEntries(at location: BatchLocation) throws -> [Entry] {
+    guard let frame = try reader.frame(at: location.offset), frame.ordinal == location.ordinal
+    else { return [] }
+    let batch = try reader.body(of: frame, at: location.offset).batch
+    return batch?.intactEntries(in: location.firstIndex...location.lastIndex) ?? []
   }
 }
 
-extension Batch {
-  /// Returns, for each row, whether the payload matches its checksum.
-  ///
-  /// Uncompressed payloads are verified individually. A compressed batch passes or fails as a unit.
-  fileprivate func verifyPayloads(_ rows: BatchRows) -> [Bool] {
-    guard header.codec == .none else {
-      let isIntact = (try? entries()) != nil
-      return rows.map { _ in isIntact }
+extension Inspection {
+  /// Returns the locations of a segment's batches that are part of the log. If the directory scan
+  /// did not load the locations, they are read from `file`.
+  func batches(
+    of segment: SegmentEvidence, in file: any StorageFile, header: SegmentHeader
+  ) throws(StorageError) -> [BatchLocation] {
+    var batches = segment.batchLocations(includingAfterDamage: true)
+    if batches == nil {
+      batches = try SegmentIndex.load(segment.record, header: header, from: file).batches
     }
-    var offset = 0
-    return rows.map { row in
-      defer { offset += row.length }
-      return CRC32C.checksum(storedPayload[offset..<offset + row.length].span) == row.checksum
-    }
+    return try diagnosis.removingReplaced(from: batches ?? [], of: segment.record, in: directory)
   }
 }
 
 extension SegmentEvidence {
-  /// Returns the locations of this segment's batches that are part of the log. If the directory
-  /// scan did not load the locations, they are read from `file`.
-  func batches(
-    in file: any StorageFile, header: SegmentHeader
-  ) throws(StorageError) -> [BatchLocation] {
-    if let known = batchLocations(includingAfterDamage: true) { return known }
-    return try SegmentIndex.load(record, header: header, from: file).batches
-  }
-
   /// Returns the first index of a damaged range in this segment whose last index is unknown, or
   /// `nil` if there is no such range. A damaged tail that recovery would discard does not count.
   fileprivate func openEndedDamageStart(_ inspection: Inspection) -> LogIndex? {
