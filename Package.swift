@@ -127,14 +127,14 @@ let package = Package(
     module("Sources/Testing/SimulatedIO", "LogFormat", "LogIO", collections("HeapModule")),
     module("Sources/Testing/RaftLogTesting", "RaftLog", "SimulatedIO"),
     module("Sources/Tools/RaftLogToolSupport", "LogRecovery", arguments),
-    module("Tests/Simulation/RaftSimulation", "RaftNode", "SimulatedIO", "RaftLogToolSupport"),
-    module(
-      "Tests/Simulation/RuntimeSimulation", "RaftSimulation", "RaftLogTesting", "RESPServer",
-      nio("NIOEmbedded")),
 
     cModule("Tests/Benchmarks/CLogProbe"),
     module("Sources/Tools/RaftClusterTools", "RaftLogToolSupport", "RaftTransport", "RESPCodec"),
     module("Sources/Tools/LogInspection", "RaftLogToolSupport", "RaftRuntime", "RESPKeyspace"),
+    module("Tests/Simulation/RaftSimulation", "RaftNode", "SimulatedIO", "LogInspection"),
+    module(
+      "Tests/Simulation/RuntimeSimulation", "RaftSimulation", "RaftLogTesting", "RESPServer",
+      nio("NIOEmbedded")),
     program("Sources/Tools/walinspect", "LogInspection"),
     program("Tests/Simulation/raftlog-sim", "RuntimeSimulation", "RaftClusterTools"),
     program(

@@ -16,6 +16,7 @@
 
 import FuzzSupport
 import LogRecovery
+import SimulatedIO
 
 /// Writes the seed corpus and exits if `FUZZ_SEEDS` is set.
 @c(LLVMFuzzerInitialize)
@@ -52,6 +53,7 @@ private struct DirectoryRun {
   }
 
   func run() {
+    mutant.disk().expectReadersAgree(isForged: !mutant.isDamageDetectable)
     var check = DirectoryCheck(mutant.disk(), written: SampleDirectory.written)
     check.isLive = input[1] & 1 != 0
     check.keep = input[1] & 2 == 0 ? .before : .after

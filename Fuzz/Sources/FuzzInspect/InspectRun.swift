@@ -38,6 +38,7 @@ struct InspectRun {
     case .summaries:
       for command in InspectCommandLine.summaries(Self.logPath) { _ = runCommand(command) }
     case .entries:
+      disk.expectReadersAgree(isForged: !input.mutant.isDamageDetectable)
       checkDump(Self.logPath)
       let entries = salvage(Self.logPath)
       if verifyStatus == 0, input.mutant.isDamageDetectable, !input.isLive {

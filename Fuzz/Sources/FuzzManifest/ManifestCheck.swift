@@ -2,6 +2,7 @@ import FuzzSupport
 import LogBuffers
 import LogFormat
 import LogRecovery
+import SimulatedIO
 
 /// Checks each manifest copy in isolation, then recovers a directory that contains both.
 enum ManifestCheck {
@@ -10,6 +11,7 @@ enum ManifestCheck {
       if let scan = try? ManifestCopy.scan(Bytes(copy)) { check(scan, copy.count) }
     }
     let disk = SampleDirectory.disk(input.files)
+    disk.expectReadersAgree(isForged: true)
     var check = DirectoryCheck(disk, written: SampleDirectory.written)
     check.keep = input.keep
     _ = check.run()

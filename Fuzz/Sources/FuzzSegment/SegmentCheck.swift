@@ -120,6 +120,7 @@ struct SegmentCheck {
   private func checkDirectory() {
     let expected = validPrefixEntries()
     let disk = SampleDirectory.disk(makeDirectory())
+    disk.expectReadersAgree(isForged: true)
     let contents = DirectoryContents(disk)
     if contents.diagnosis.blockingFindings.isEmpty {
       expect(contents.entries == expected, "entries in the view differ from the valid prefix")

@@ -92,6 +92,11 @@ extension Cluster {
         report.count(ClusterFault(change.kind))
         trace(member, "damage: \(change)")
       }
+      do {
+        try ReaderOracle.sample(member.disk.state)
+      } catch {
+        oracle.recordViolation("node \(member.id): \(error)\(member.damageSummary)")
+      }
       recordCoverage(of: damage, on: member)
       member.damagedBoot = member.isUp ? member.boot : member.boot - 1
       return

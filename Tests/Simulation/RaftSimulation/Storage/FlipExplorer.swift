@@ -118,6 +118,7 @@ package struct FlipExplorer {
       let verdict = try checkScan(corrupted)
       report.verdicts[verdict?.rawValue ?? "A", default: 0] += 1
       try checkRecovery(corrupted)
+      try ReaderOracle.sample(corrupted.state)
     } catch {
       report.failures.append("\(log.stop) stop, \(context): \(error)")
     }

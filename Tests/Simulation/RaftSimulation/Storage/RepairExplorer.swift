@@ -214,6 +214,7 @@ package struct RepairExplorer {
       }
       let diagnosis = try diagnose(SimulatedDisk(damaged.state))
       guard !diagnosis.blockingFindings.isEmpty else { continue }
+      try ReaderOracle.sample(damaged.state)
       if zeroedRange != nil { report.corruptionsBeforeTornTail += 1 }
       for letter in Set(diagnosis.blockingFindings.map(\.verdict.rawValue)) {
         report.verdicts[letter, default: 0] += 1
@@ -381,6 +382,7 @@ package struct RepairExplorer {
     let disk = SimulatedDisk(image.state)
     let diagnosis = try diagnose(disk)
     if diagnosis.isUninitialized { throw SimulationFailure(description: "the log is missing") }
+    try ReaderOracle.sample(image.state)
     if !diagnosis.blockingFindings.isEmpty { report.unrepairedImages += 1 }
     let second = try plan(
       diagnosis, on: disk, accepting: first.plan.losses, first.keep,

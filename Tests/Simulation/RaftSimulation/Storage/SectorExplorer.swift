@@ -161,6 +161,7 @@ package struct SectorExplorer {
         report.verdicts[verdict.rawValue, default: 0] += 1
       }
       try checkRecovery(faults)
+      try ReaderOracle.sample(log.image.state, faults: faults)
     } catch {
       report.failures.append("\(log.stop) stop, \(context): \(error)")
     }

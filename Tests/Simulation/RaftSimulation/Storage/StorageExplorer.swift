@@ -226,6 +226,7 @@ package final class StorageExplorer {
       }
       if recovered.plan.findings.isEmpty { report.verdicts["A", default: 0] += 1 }
       try recovered.check(expectation, hasGarbage: image.hasGarbage)
+      if image.hasGarbage { try ReaderOracle.sample(image.state) }
       try notifyVisitor(image, recovered, on: disk, origin)
       if random.next() % exploration.continueEvery == 0 {
         try checkWritable(disk, recovered)

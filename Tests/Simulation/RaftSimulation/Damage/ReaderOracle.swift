@@ -1,0 +1,229 @@
+import LogBuffers
+package import LogFormat
+import LogIO
+import LogInspection
+import LogRecovery
+import LogStorage
+import RaftNode
+package import SimulatedIO
+
+#if canImport(Darwin)
+  import Darwin
+#else
+  import Glibc
+#endif
+
+/// Reads a damaged directory with every reader, and checks that they agree:
+///
+/// - No reader returns an entry that another identifies as replaced, either by returning a different
+///   entry or by knowing a different term for its index.
+/// - `walinspect salvage` finds every entry that `recover-quorum` finds.
+///
+/// The oracle works on copies and draws no random numbers, so it does not affect a simulation.
+package struct ReaderOracle {
+  /// The fields of an entry that every reader reports.
+  package struct Fingerprint: Hashable, Sendable {
+    package let position: LogPosition
+    package let checksum: UInt32
+  }
+
+  /// `sample` checks one in this many directories. Set `RAFTLOG_READERS_EVERY=1` to check all.
+  @TaskLocal package static var every: UInt64 =
+    unsafe getenv("RAFTLOG_READERS_EVERY").flatMap { unsafe UInt64(String(cString: $0)) } ?? 64
+
+  /// The entries that each reader returned.
+  package private(set) var results: [(reader: String, entries: [Fingerprint])] = []
+  package private(set) var salvageStatus: Int32 = 0
+  private var tables: [(source: String, terms: TermTable, isComplete: Bool)] = []
+  private let state: DiskState
+  private let faults: [SimulatedFault]
+
+  /// Checks the directory if its contents and faults select it.
+  package static func sample(_ state: DiskState, faults: [SimulatedFault] = [])
+    throws(SimulationFailure)
+  {
+    var hash = state.image.hash
+    for case .unreadable(_, let sector) in faults { hash &+= UInt64(sector) }
+    if hash % max(every, 1) == 0 { try ReaderOracle(state, faults: faults) }
+  }
+
+  /// Checks a directory whose reads fail according to `faults`.
+  ///
+  /// If the directory `isForged`, checksummed metadata may lie or come from another log. No entry is
+  /// then the right one, so only the second property is checked.
+  @discardableResult
+  package init(_ state: DiskState, faults: [SimulatedFault] = [], isForged: Bool = false)
+    throws(SimulationFailure)
+  {
+    (self.state, self.faults) = (state, faults)
+    guard let evidence = try? DirectoryEvidence.collect(disk(state)) else { return }
+    let diagnosis = Diagnosis(evidence)
+    // `recover-quorum` accepts only the directory of a cluster member.
+    let member = evidence.isClusterMember ? state : state.markedAsMember
+    let recovery = try? QuorumRecovery(from: disk(member))
+    var recovered: [Fingerprint] = []
+    try? recovery?.read(1...LogIndex.max) { recovered += $0.map(Fingerprint.init) }
+    var salvaged = Self.inspect(["salvage", "--to", "-"], disk(member))
+    let found = Set(salvaged.entries.map(\.position.index))
+    if let entry = recovered.first(where: { !found.contains($0.position.index) }) {
+      throw SimulationFailure(
+        description: "salvage misses entry \(entry.position.index), which recover-quorum finds")
+    }
+    guard !isForged else { return }
+
+    if let log = recovery?.survivor.log {
+      // An index and a term do not identify an entry of a standalone log.
+      let entries = recovered.filter { evidence.isClusterMember || log.terms.contains($0.position) }
+      results.append(("recover-quorum", entries))
+      // After a loss, a member may deliberately return to an earlier state of its log.
+      if log.loss == nil, !log.isLossAmbiguous { tables.append(("the node", log.terms, true)) }
+    }
+    for record in evidence.segments.map(\.record) where diagnosis.isManifestCurrent {
+      guard let end = record.end else { continue }
+      var terms = TermTable(firstIndex: record.firstIndex, previousTerm: record.previousTerm)
+      terms.append(TermRuns(end.termRuns), through: end.index)
+      tables.append(("the manifest", terms, false))
+    }
+    if evidence.isClusterMember {
+      if let group = recovery?.group { results.append(("the node", readAsNode(group))) }
+    } else {
+      salvaged = Self.inspect(["salvage", "--to", "-"], disk(state))
+      results.append(("the open log", readOpenLog()))
+    }
+    salvageStatus = salvaged.status
+    results.append(("salvage", salvaged.entries))
+    results.append(("dump", Self.inspect(["dump"], disk(state)).entries))
+    readWithoutRecovery(diagnosis)
+    try compare(isMember: evidence.isClusterMember)
+  }
+
+  private func compare(isMember: Bool) throws(SimulationFailure) {
+    var first: [LogIndex: (reader: String, entry: Fingerprint)] = [:]
+    // Start with the readers whose payloads can be compared.
+    for (reader, entries) in results.reversed() {
+      for entry in entries {
+        let (index, term) = (entry.position.index, entry.position.term)
+        var objector = tables.first {
+          index >= $0.terms.firstIndex && ($0.isComplete || index <= $0.terms.lastIndex)
+            && !$0.terms.contains(entry.position)
+        }?.source
+        let other = first[index] ?? (reader, entry)
+        first[index] = other
+        let comparesPayloads = isMember || reader != "recover-quorum"
+        if other.entry.position != entry.position || comparesPayloads && other.entry != entry {
+          objector = other.reader
+        }
+        guard let objector else { continue }
+        throw SimulationFailure(
+          description:
+            "\(reader) returns entry \(index) of term \(term), but \(objector) disagrees")
+      }
+    }
+  }
+
+  // MARK: Readers
+
+  private func disk(_ state: DiskState) -> SimulatedDisk {
+    let disk = SimulatedDisk(state)
+    disk.faults = faults
+    return disk
+  }
+
+  private static var options: EngineOptions {
+    var options = EngineOptions()
+    options.initialSegmentBytes = EngineOptions.segmentBytesMin
+    options.manifestPreallocationBytes = 1 << 10
+    options.reserveBytes = 0
+    return options
+  }
+
+  /// Collects what `read` returns from each index on, and continues after errors.
+  private static func readAll(
+    _ indices: Range<LogIndex>, _ read: (LogIndex) throws -> [Entry]
+  ) -> [Fingerprint] {
+    var entries: [Fingerprint] = []
+    for index in indices where index > entries.last?.position.index ?? 0 {
+      entries += ((try? read(index)) ?? []).map(Fingerprint.init)
+    }
+    return entries
+  }
+
+  private func readOpenLog() -> [Fingerprint] {
+    let disk = SharedDisk()
+    disk.withDisk { ($0.state, $0.faults) = (state, faults) }
+    var options = LogOptions()
+    options.engine = Self.options
+    guard let log = try? SegmentedLog.open(disk, options: options, seed: 1) else { return [] }
+    return Self.readAll(log.firstIndex..<log.appendedIndex + 1) { try log.read(from: $0) }
+  }
+
+  private func readAsNode(_ group: UID) -> [Fingerprint] {
+    let disk = disk(state)
+    var options = NodeOptions()
+    options.engine = Self.options
+    guard
+      let node = try? NodeOpener.open(
+        1, disk, group: group, options: options, seed: 1, reporter: .silent)
+    else { return [] }
+    // With a loss record, the node relies on the leader to correct its log.
+    guard node.engine.lossRecord == nil else { return [] }
+    return Self.readAll(node.engine.firstIndex..<node.engine.lastIndex + 1) { index in
+      let batches = try node.engine.readRequest(from: index)?.read(bytesMax: 1 << 20, in: disk)
+      return try (batches ?? []).flatMap { try $0.batch.entries(in: $0.indices) }
+    }
+  }
+
+  private mutating func readWithoutRecovery(_ diagnosis: Diagnosis) {
+    let disk = disk(state)
+    var entries: [Fingerprint] = []
+    func collect(_ batch: [Entry]) -> Bool {
+      entries += batch.map(Fingerprint.init)
+      return true
+    }
+    try? LogView(diagnosis, in: disk)?.replay(onDamage: { _ in }, into: collect)
+    results.append(("LogView", entries))
+    entries = []
+    var tailer = LogTailer(disk, from: 1)
+    _ = try? tailer.poll(onTruncation: { _ in }, into: collect)
+    results.append(("LogTailer", entries))
+  }
+
+  /// Runs a `walinspect` command, and returns the entries that it presents as part of the log.
+  private static func inspect(_ command: [String], _ disk: SimulatedDisk)
+    -> (entries: [Fingerprint], status: Int32)
+  {
+    let result = InspectionProgram.run(command + ["--json", "log"], in: ["log": disk])
+    let entries = result.output.split(separator: UInt8(ascii: "\n")).compactMap { line in
+      // The fields of interest come first, and contain no punctuation.
+      let words = line.prefix(256).split(whereSeparator: "{\":,}".utf8.contains)
+        .map { String(decoding: $0, as: UTF8.self) }
+      func field(_ name: String) -> String? { words.drop { $0 != name }.dropFirst().first }
+      guard field("status") ?? "live" == "live", let index = field("index").flatMap({ UInt64($0) }),
+        let term = field("term").flatMap({ UInt64($0) }),
+        let checksum = field("crc").flatMap({ UInt32($0, radix: 16) })
+      else { return Fingerprint?.none }
+      return Fingerprint(position: LogPosition(term: term, index: index), checksum: checksum)
+    }
+    return (entries, result.status)
+  }
+}
+
+extension ReaderOracle.Fingerprint {
+  package init(_ entry: Entry) {
+    self.init(position: LogPosition(term: entry.term, index: entry.index), checksum: entry.checksum)
+  }
+}
+
+extension DiskState {
+  /// A copy whose valid vote files state that the directory belongs to a cluster member.
+  fileprivate var markedAsMember: DiskState {
+    var state = self
+    for inode in VoteFile.names.compactMap({ entries[$0] }) {
+      let bytes = Bytes(inodes[inode].content)
+      guard var vote = try? VoteFile(decoding: bytes.span) else { continue }
+      vote.isClusterMember = true
+      state.inodes[inode].content = vote.encoded().array
+    }
+    return state
+  }
+}

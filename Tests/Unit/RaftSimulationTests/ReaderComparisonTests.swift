@@ -1,0 +1,181 @@
+import LogBuffers
+import LogFormat
+import LogIO
+import LogRecovery
+import LogStorage
+import RaftSimulation
+import SimulatedIO
+import TestSupport
+import Testing
+
+/// A closed log in which entries were replaced within a sealed segment, across segments and in the
+/// active segment, and the faults that can be applied to it.
+private struct ReplacedLog {
+  struct Fault: Sendable {
+    let name: String
+    let apply: @Sendable (inout DiskImage) -> Void
+  }
+
+  private(set) var image = DiskImage(files: [])
+  /// The entries of the log, without the replaced ones.
+  private(set) var entries: [ReaderOracle.Fingerprint] = []
+  private(set) var faults: [Fault] = []
+
+  init(isMember: Bool) throws {
+    var options = EngineOptions()
+    options.segmentBytes = 2 * EngineOptions.segmentBytesMin
+    options.initialSegmentBytes = options.segmentBytes
+    options.entryBytesMax = 8 << 10
+    options.batchBytesMax = 8 << 10
+    options.manifestPreallocationBytes = 8 << 10
+    options.reserveBytes = 0
+    let disk = SimulatedDisk()
+    let plan = try LogOpener.open(
+      disk, options: options, isMember: isMember, seed: 1, reporter: .silent)
+    var engine = LogEngine(plan.opened, options: options, seed: 2)
+    var driver = SynchronousDriver(directory: disk, onFailure: .abort)
+    _ = try engine.save(HardState(term: 9))
+    // Each step writes one frame: it truncates the log after an index, then appends entries.
+    let steps: [(after: LogIndex, count: Int, term: Term)] = [
+      (0, 3, 1), (3, 3, 1), (4, 4, 2), (8, 1, 2), (9, 1, 2), (10, 1, 2),
+      (11, 2, 2), (13, 2, 2), (14, 1, 3), (15, 1, 3), (16, 2, 3), (18, 2, 3), (20, 1, 3),
+      (17, 2, 4), (19, 3, 4), (20, 2, 5), (22, 2, 5), (21, 2, 6), (22, 0, 6),
+    ]
+    var earlier = disk.state
+    for step in steps {
+      if step.term == 2 { earlier = disk.state }
+      if step.after < engine.lastIndex { _ = try engine.truncate(after: step.after) }
+      entries.removeLast(entries.count - Int(step.after))
+      for index in step.after + 1..<step.after + 1 + LogIndex(step.count) {
+        let payload = Bytes("entry \(index) of term \(step.term)")
+        _ = try engine.append(payload.span, term: step.term)
+        entries.append(.init(Entry(index: index, term: step.term, payload: payload)))
+      }
+      while try driver.runNextJob(of: &engine) {}
+    }
+    _ = try engine.close()
+    while try driver.runNextJob(of: &engine) {}
+    image.files = try disk.list().map {
+      ($0.name, disk.state.inodes[disk.state.entries[$0.name]!].content)
+    }
+    let segments = try DirectoryEvidence.collect(disk).segments.map(\.record)
+    try #require(segments.count { $0.seal != nil } >= 2)
+    for (number, record) in segments.enumerated() { try addFaults(record, "segment \(number)") }
+    addFaults(outdatedManifests: earlier)
+  }
+
+  private mutating func addFaults(_ record: SegmentRecord, _ segment: String) throws {
+    let file = record.fileName
+    let bytes = Bytes(try #require(image.files.first { $0.name == file }).content)
+    func add(_ name: String, _ range: Range<Int>, _ change: @escaping @Sendable (UInt8) -> UInt8) {
+      faults.append(
+        Fault(name: "\(segment), \(name)") { image in
+          guard let i = image.files.firstIndex(where: { $0.name == file }) else { return }
+          for offset in range {
+            image.files[i].content[offset] = change(image.files[i].content[offset])
+          }
+        })
+    }
+    func flip(_ name: String, at offset: Int) {
+      add("\(name) flipped", offset..<offset + 1) { $0 ^ 1 }
+    }
+    flip("header", at: 40)
+    for offset in stride(from: Layout.segmentHeader, to: bytes.count, by: Layout.page) {
+      let page = bytes[offset..<bytes.count]
+      guard let frame = try? Frame(decoding: page.span, seed: FrameSeed(salt: record.salt)) else {
+        continue
+      }
+      let (name, body) = ("frame \(frame.ordinal)", offset + Layout.frameHeader)
+      flip("\(name) header", at: offset + 20)
+      add("\(name) zeroed", offset..<offset + Layout.sector) { _ in 0 }
+      guard frame.kind == .batch else { continue }
+      add("\(name) header zeroed", offset..<body) { _ in 0 }
+      flip("\(name) batch header", at: body + 24)
+      flip("\(name) payload", at: body + Layout.bodyHeader)
+    }
+    guard let end = record.end, record.seal != nil else { return }
+    flip("footer", at: end.offset + 40)
+    flip("batch index", at: end.offset + 168 + 16 * end.termRuns.count)
+  }
+
+  private mutating func addFaults(outdatedManifests earlier: DiskState) {
+    let manifests = ManifestHeader.names.map { ($0, earlier.inodes[earlier.entries[$0]!].content) }
+    faults += [
+      Fault(name: "manifests removed") { $0.files.removeAll { $0.name.hasPrefix("MANIFEST") } },
+      Fault(name: "manifests outdated") {
+        $0.files = $0.files.filter { !$0.name.hasPrefix("MANIFEST") } + manifests
+      },
+      Fault(name: "watermark removed") {
+        $0.files.removeAll { $0.name == WatermarkRecord.fileName }
+      },
+    ]
+  }
+
+  /// Applies faults, compares the readers, and checks the result of `salvage` against the true log.
+  /// Returns the indexes that `salvage` misses.
+  @discardableResult
+  func check(_ faults: [Fault]) -> [LogIndex]? {
+    var damaged = image
+    for fault in faults { fault.apply(&damaged) }
+    let context = faults.map(\.name).joined(separator: " + ")
+    do {
+      let oracle = try ReaderOracle(damaged.state)
+      let results = Dictionary(uniqueKeysWithValues: oracle.results).mapValues(Set.init)
+      let salvaged = results["salvage"] ?? []
+      let recovered = results["recover-quorum"] ?? []
+      #expect(recovered.intersection(entries).isSubset(of: salvaged), "\(context)")
+      #expect(oracle.salvageStatus != 0 || salvaged == Set(entries), "\(context)")
+      return entries.filter { !salvaged.contains($0) }.map(\.position.index)
+    } catch {
+      Issue.record("\(context): \(error)")
+      return nil
+    }
+  }
+
+  @discardableResult
+  func check(_ names: String...) throws -> [LogIndex]? {
+    check(try names.map { name in try #require(faults.first { $0.name == name }) })
+  }
+
+  /// Checks every `step`-th pair of faults.
+  func checkPairs(every step: Int) {
+    let pairs = faults.indices.flatMap { i in faults[..<i].map { [$0, faults[i]] } }
+    for i in stride(from: 0, to: pairs.count, by: step) { check(pairs[i]) }
+  }
+}
+
+/// Compares all readers on a log with replaced entries, as a standalone log and as a member's.
+@Suite struct ReaderComparisonTests {
+  @Test(arguments: [false, true])
+  func salvageCorrectsOneFlippedBitInAHeader(isMember: Bool) throws {
+    let log = try ReplacedLog(isMember: isMember)
+    #expect(try log.check("segment 0, frame 3 header flipped") == [])
+    #expect(try log.check("segment 0, frame 3 batch header flipped", "manifests removed") == [])
+    #expect(try log.check("segment 2, frame 3 header flipped") == [])
+  }
+
+  @Test(arguments: [false, true])
+  func noReaderReturnsEntriesWhoseReplacementIsLost(isMember: Bool) throws {
+    let log = try ReplacedLog(isMember: isMember)
+    for other in ["segment 0, batch index flipped", "manifests removed", "manifests outdated"] {
+      #expect(try log.check("segment 0, frame 3 zeroed", other) == [5, 6, 7, 8])
+    }
+    #expect(try log.check("segment 2, frame 3 header zeroed") == [21])
+    #expect(try log.check("segment 2, frame 4 zeroed", "segment 2, frame 6 header flipped") == [])
+  }
+
+  @Test(arguments: [false, true])
+  func salvageReadsSegmentsThatAnOutdatedManifestOmits(isMember: Bool) throws {
+    #expect(try ReplacedLog(isMember: isMember).check("manifests outdated") == [])
+  }
+
+  @Test(arguments: [false, true])
+  func readersAgreeAfterSomePairsOfFaults(isMember: Bool) throws {
+    try ReplacedLog(isMember: isMember).checkPairs(every: 7 * Int(ReaderOracle.every) - 6)
+  }
+
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: [false, true])
+  func readersAgreeAfterEveryPairOfFaults(isMember: Bool) throws {
+    try ReplacedLog(isMember: isMember).checkPairs(every: 1)
+  }
+}
