@@ -123,6 +123,7 @@ public class ClusterNode: Service, @unchecked Sendable {
     do {
       var options = try configuration.validated()
       options.node.noopPayload = applier.kind.noopPayload
+      if custom == nil { try LogOpener.requireNoUnfinishedSibling(of: options.path) }
       let directory = try custom ?? POSIXDirectory(path: options.path, create: true)
       lifecycle.lock = try LogOpener.lock(
         directory, options: options.node.engine, isMember: true, seed: .random(in: 0 ... .max))

@@ -21,7 +21,7 @@ public struct Restore: Sendable {
   /// A command for the state machine to apply after the restored entries.
   package var finalCommand: Bytes?
 
-  package var archive: Archive
+  private var archive: Archive
   private let catalog: ArchiveCatalog
 
   /// Prepares to restore the history that `catalog` describes.
@@ -29,28 +29,47 @@ public struct Restore: Sendable {
     (self.archive, self.catalog, index) = (archive, catalog, catalog.lastIndex)
   }
 
+  /// Writes the data directory.
+  ///
+  /// All data is verified. If an object is damaged, the restore uses other objects that lead to the
+  /// same index, if there are any. After a failure, a cancellation or a crash, the directory cannot
+  /// be opened as a log, and a restore into it can be repeated.
+  ///
+  /// - Parameters:
+  ///   - path: A directory that is empty or does not exist.
+  ///   - progress: Called on another thread with the completed fraction, from 0 through 1.
+  /// - Returns: The new group ID.
+  /// - Throws: `ArchiveError`, with `nearestIndex` if `index` cannot be restored. `LogError` or
+  ///   `StorageError` if the directory cannot be written.
+  @discardableResult
+  public func run(
+    dataDirectory path: String, progress: @escaping @Sendable (Double) -> Void = { _ in }
+  ) async throws -> UID {
+    try await archive.offload { archive in
+      var restore = self
+      restore.archive = archive
+      return try restore.run(dataDirectory: path, progress: progress)
+    }
+  }
+
   /// Writes the data directory, blocking the calling thread.
   package func run(dataDirectory path: String, progress: (Double) -> Void) throws -> UID {
     var catalog = catalog
     var base = try findBase(in: catalog)
-    let target = try RestoreTarget(path: path)
+    let target = try StagedDirectory(path: path)
     while true {
-      let group: UID
       do {
-        group = try write(
-          from: base, catalog, in: target.staging, seed: .random(in: 0 ... .max), progress: progress
-        )
+        return try target.publish { staging in
+          try write(
+            from: base, catalog, in: staging, seed: .random(in: 0 ... .max), progress: progress)
+        }
       } catch {
-        try? target.clear()
         // The advice in a log's error, to reopen the log, does not apply to a restore.
         if let cause = (error as? LogError)?.storageError { throw cause }
         guard let error = error as? ArchiveError, let object = error.object else { throw error }
         catalog.remove([object])
         base = try findBase(in: catalog, after: error)
-        continue
       }
-      try target.publish()
-      return group
     }
   }
 
@@ -103,66 +122,5 @@ public struct Restore: Sendable {
       }
     }
     return log.group
-  }
-}
-
-/// The locked data directory of a restore.
-///
-/// The log is written in a subdirectory, because the data directory may be a mount point that
-/// cannot be renamed. No log opens while that subdirectory exists.
-private final class RestoreTarget {
-  private static let stagingName = LogOpener.restoreDirectoryName
-
-  let staging: POSIXDirectory
-  private let directory: POSIXDirectory
-  private let lock: any DirectoryLock
-
-  init(path: String) throws {
-    let directory = try POSIXDirectory(path: path, create: true)
-    func requireEmpty() throws {
-      let files = try directory.list()
-      // An interrupted restore may have moved some of its files out of the staging directory.
-      let isUnfinished = files.contains { $0.name == Self.stagingName && $0.kind == .directory }
-      let unrelated = files.first {
-        ![DirectoryEvidence.FileNames.lock, "lost+found"].contains($0.name)
-          && !(isUnfinished && ($0.name == Self.stagingName || isNodeFile($0.name)))
-      }
-      guard let file = unrelated else {
-        return
-      }
-      throw ArchiveError(
-        .invalidTarget,
-        "\(path) is not empty (found \(file.name)); restore into an empty or new directory")
-    }
-    // Check before locking too, because locking creates a file.
-    try requireEmpty()
-    let lock = try directory.lock()
-    try requireEmpty()
-    try directory.makeDirectory(Self.stagingName)
-    staging = try POSIXDirectory(path: "\(path)/\(Self.stagingName)", create: true)
-    self.directory = directory
-    self.lock = lock
-    try clear()
-  }
-
-  deinit { lock.release() }
-
-  /// Deletes the files of an earlier attempt.
-  func clear() throws {
-    for file in try staging.list() { try staging.remove(file.name) }
-    for file in try directory.list()
-    where isNodeFile(file.name) && file.name != DirectoryEvidence.FileNames.lock {
-      try directory.remove(file.name)
-    }
-  }
-
-  /// Moves the complete log into the data directory.
-  func publish() throws {
-    for file in try staging.list() {
-      try directory.rename("\(Self.stagingName)/\(file.name)", to: file.name)
-    }
-    try directory.sync(nil)
-    try directory.removeDirectory(Self.stagingName)
-    try directory.sync(nil)
   }
 }

@@ -22,7 +22,7 @@ public struct ArchiveError: Error, Sendable, CustomStringConvertible {
     case unsupported
     /// The requested point is before or after the archived history.
     case notRestorable
-    /// The directory to restore into is not empty.
+    /// The directory for the new log is not empty.
     case invalidTarget
   }
 

@@ -140,6 +140,7 @@ public final class SegmentedLog: Sendable {
     _ path: String, options: LogOptions = LogOptions()
   ) throws(LogError) -> SegmentedLog {
     try options.engine.validate()
+    try LogOpener.requireNoUnfinishedSibling(of: path)
     let directory: POSIXDirectory
     do {
       directory = try POSIXDirectory(path: path, create: options.createsIfMissing)

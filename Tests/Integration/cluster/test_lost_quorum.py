@@ -51,16 +51,14 @@ def test_recovery_rejects_existing_destination(cluster, survivor):
     assert str(cluster[2].log) in result.stderr
 
 
-def test_interrupted_recovery_blocks_recovery_and_serve_until_removed(survivor):
-    leftover = Path("new.unfinished/leftover")
-    leftover.mkdir(parents=True)
-    assert "new.unfinished" in recover_quorum(survivor, "--into", "new", status=Exit.USAGE).stderr
+def test_recovery_that_a_development_build_left_unfinished_is_refused_and_repeated(survivor):
+    Path("new.unfinished/leftover").mkdir(parents=True)
     serve = ["serve", "--id", 1, "--data", "new", "--peers", survivor.member]
-    assert "recover-quorum" in raftlog(*serve, status=Exit.USAGE).stderr
-
-    leftover.rmdir()
-    leftover.parent.rmdir()
+    for result in raftlog(*serve, status=Exit.USAGE), Log("new").append([1], status=Exit.USAGE):
+        assert re.search("new.unfinished.*recover-quorum", result.stderr)
     recover_quorum(survivor, "--into", "new")
+    start_recovered(survivor)
+    assert {key: survivor.call("GET", key) for key in VALUES} == VALUES
 
 
 def test_recovery_lists_old_members_and_the_command_to_start(cluster, survivor):

@@ -202,8 +202,7 @@ package struct QuorumRecovery: Sendable {
 
   /// Copies the survivor's log and snapshot into the data directory of a new single-node cluster.
   ///
-  /// The caller must hold the lock on `target`, and must delete that directory if this method fails
-  /// or is interrupted.
+  /// Nothing may open `target` unless this method succeeds. `StagedDirectory` ensures that.
   ///
   /// - Parameters:
   ///   - id: The node ID of the only member.

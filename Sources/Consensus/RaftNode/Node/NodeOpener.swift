@@ -277,10 +277,10 @@ package enum NodeOpener {
     _ directory: any StorageDirectory, _ group: UID
   ) throws(LogError) {
     let evidence: DirectoryEvidence
-    do throws(StorageError) {
+    do {
       evidence = try DirectoryEvidence.collect(directory)
     } catch {
-      throw LogError(error)
+      throw LogError(wrapping: error)
     }
     guard let state = evidence.manifest?.state, state.group == group else {
       throw LogError(.foreign, "\(directory.path) does not contain a log of cluster \(group)")

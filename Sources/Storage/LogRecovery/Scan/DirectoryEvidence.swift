@@ -151,6 +151,8 @@ extension DirectoryEvidence {
     /// The file that stores a node's state during cluster bootstrap.
     package static let bootstrap = "forming"
     package static let bootstrapTemporary = "forming.tmp"
+    /// The subdirectory that exists until `restore` or `recover-quorum` has created the log.
+    package static let staging = "restore.unfinished"
     package static func preallocated(_ number: UInt64) -> String { "spare-\(number)" }
 
     /// Returns whether `name` is a temporary or preallocated file of the log. The match is exact
@@ -192,6 +194,17 @@ extension DirectoryEvidence {
     }
   }
 
+  /// Lists a data directory, or throws if `restore` or `recover-quorum` has not finished it. Its
+  /// files may then look like an empty directory, a damaged log or a complete one.
+  package static func listFinished(_ directory: any StorageDirectory) throws -> [FileInfo] {
+    let files = try directory.list()
+    guard files.contains(where: { $0.name == FileNames.staging }) else { return files }
+    throw LogError(
+      .notALogDirectory,
+      "a restore or quorum recovery into \(directory.path) did not finish; run the restore or "
+        + "`raftlog recover-quorum` again, or empty the directory")
+  }
+
   /// Reads the state of a log directory without modifying it.
   ///
   /// - Parameters:
@@ -200,13 +213,14 @@ extension DirectoryEvidence {
   ///   - isLive: Whether a writer has the directory locked. If so, a partially written tail is
   ///     expected.
   ///   - progress: Called after each segment that the manifest lists.
+  /// - Throws: The errors of `listFinished`, or `StorageError`.
   package static func collect(
     _ directory: any StorageDirectory, depth: ScanDepth = .recovery, isLive: Bool = false,
     progress: ProgressHandler? = nil
-  ) throws(StorageError) -> DirectoryEvidence {
+  ) throws -> DirectoryEvidence {
     var evidence = DirectoryEvidence(
       path: directory.path,
-      files: try directory.list().filter {
+      files: try listFinished(directory).filter {
         $0.kind != .directory || !FileNames.isExpectedDirectory($0.name)
       },
       manifests: [], votes: [],

@@ -29,11 +29,12 @@ public struct StableScan: Sendable {
   ///   - progress: Called after each segment. Progress restarts with each scan.
   ///   - pause: Called between scans to let a writer make progress. Does nothing by default.
   /// - Throws: `StorageError` if an I/O error prevents the scan. Errors confined to one file are
-  ///   normally reported as findings.
+  ///   normally reported as findings. `LogError` with `notALogDirectory` if a restore or quorum
+  ///   recovery into the directory did not finish.
   public init(
     _ directory: any StorageDirectory, depth: ScanDepth = .recovery,
     progress: ProgressHandler? = nil, pause: () -> Void = {}
-  ) throws(StorageError) {
+  ) throws {
     // The findings that appeared in every scan that started while a writer held the lock. The value
     // is nil until the first such scan.
     var confirmed: Set<FindingKey>?

@@ -2,11 +2,23 @@ import LogBuffers
 package import LogFormat
 package import LogIO
 package import LogRecovery
+import SystemPackage
 
 /// Locks a log directory and runs recovery on it.
 package enum LogOpener {
-  /// The subdirectory that exists until a restore into a data directory is complete.
-  package static let restoreDirectoryName = "restore.unfinished"
+  /// Throws if `path` is missing and `PATH.unfinished` exists. Call this before creating `path`.
+  ///
+  /// Development builds of `recover-quorum` write the log there and rename it. If that was
+  /// interrupted, a node on `path` would bootstrap an empty cluster.
+  package static func requireNoUnfinishedSibling(of path: String) throws(LogError) {
+    let sibling = "\(FilePath(path).lexicallyNormalized()).unfinished"
+    guard (try? POSIXDirectory(path: path)) == nil, (try? POSIXDirectory(path: sibling)) != nil
+    else { return }
+    throw LogError(
+      .notALogDirectory,
+      "a quorum recovery into \(path) did not finish; delete \(sibling) and run "
+        + "`raftlog recover-quorum` again")
+  }
 
   /// Acquires the directory lock. Call `open` with the same arguments afterward.
   ///
@@ -38,22 +50,15 @@ package enum LogOpener {
     }
   }
 
-  /// Returns whether the `LOCK` file exists, or throws if a restore was interrupted.
+  /// Returns whether the `LOCK` file exists, or throws if the directory is unfinished.
   private static func hasLockFile(_ directory: any StorageDirectory) throws(LogError) -> Bool {
-    let names: [String]
     do {
       if try directory.isLocked() { return true }
-      names = try directory.list().map(\.name)
+      let files = try DirectoryEvidence.listFinished(directory)
+      return files.contains { $0.name == DirectoryEvidence.FileNames.lock }
     } catch {
-      throw LogError(error)
+      throw LogError(wrapping: error)
     }
-    guard !names.contains(restoreDirectoryName) else {
-      throw LogError(
-        .notALogDirectory,
-        "a restore into \(directory.path) did not finish; run the restore again, or empty the "
-          + "directory")
-    }
-    return names.contains(DirectoryEvidence.FileNames.lock)
   }
 
   /// Recovers the log in `directory`, or creates a new log. The caller must hold the directory

@@ -13,8 +13,7 @@ import SystemPackage
 
 /// The `raftlog recover-quorum` command.
 ///
-/// The source log is never modified. The new directory is written under a staging name and renamed
-/// only when it is complete.
+/// The source log is never modified, and the new one is written in a `StagedDirectory`.
 struct RecoverQuorum: ParsableCommand {
   static let configuration = CommandConfiguration(
     commandName: "recover-quorum",
@@ -50,8 +49,8 @@ struct RecoverQuorum: ParsableCommand {
   @Option(
     help: .init(
       """
-      The data directory to create for the new cluster. It must not exist. Without this option, \
-      the command is a dry run.
+      The data directory of the new cluster. It must be empty or must not exist. Without this \
+      option, the command is a dry run.
       """, valueName: "directory"), completion: .directory)
   var into: String?
 
@@ -74,9 +73,7 @@ struct RecoverQuorum: ParsableCommand {
     if let address, PeerAddress.hostAndPort(address) == nil {
       throw ValidationError("--address must be HOST:PORT, such as 10.0.0.2:7001.")
     }
-    if let into, FilePath(into).lexicallyNormalized().lastComponent?.kind != .regular {
-      throw ValidationError("--into must end in a directory name, such as /var/lib/raftlog.new.")
-    }
+    if into == "" { throw ValidationError("--into must not be empty.") }
   }
 
   func run() throws {
@@ -111,8 +108,10 @@ struct RecoverQuorum: ParsableCommand {
           "nothing was created because the new cluster would discard \(loss); recover from "
             + "another member, or retry with\(acceptOptions)")
       }
-      let target = FilePath(into).lexicallyNormalized()
-      let group = try createCluster(recovery, id, at: peerAddress, in: target)
+      let target = FilePath(into).lexicallyNormalized().string
+      let group = try StagedDirectory(path: target).publish { staging in
+        try writeLog(recovery, id, at: peerAddress, in: staging)
+      }
       print(
         """
         Created cluster \(group) in \(target).
@@ -179,48 +178,6 @@ struct RecoverQuorum: ParsableCommand {
     }
     print("do not restart      any of these nodes with its old data directory:")
     for member in members { print(String(repeating: " ", count: 22) + "node \(member)") }
-  }
-
-  /// Throws if `path` is missing but its staging directory exists, which means that
-  /// `recover-quorum` did not finish. Without this check, a node started on `path` would bootstrap
-  /// an empty cluster instead of using the recovered data.
-  static func checkForInterruptedRecovery(at path: String) throws {
-    let staging = "\(FilePath(path).lexicallyNormalized())\(Self.stagingSuffix)"
-    guard (try? POSIXDirectory(path: path)) == nil, (try? POSIXDirectory(path: staging)) != nil
-    else {
-      return
-    }
-    throw CommandFailure(
-      .usage,
-      "recover-quorum did not finish creating \(path); delete \(staging) and run recover-quorum again"
-    )
-  }
-
-  private static let stagingSuffix = ".unfinished"
-
-  /// Writes the new log in a staging directory, renames the directory to `target` and returns the
-  /// new group ID.
-  private func createCluster(
-    _ recovery: QuorumRecovery, _ id: NodeID, at peerAddress: String, in target: FilePath
-  ) throws -> UID {
-    let parent = target.removingLastComponent().string
-    let parentDirectory = try POSIXDirectory(path: parent.isEmpty ? "." : parent, create: true)
-    let name = target.lastComponent!.string
-    guard try !parentDirectory.list().contains(where: { $0.name == name }) else {
-      throw CommandFailure(.usage, "\(target) already exists; choose a new directory for --into")
-    }
-    let stagingName = name + Self.stagingSuffix
-    let staging = try POSIXDirectory(path: "\(parentDirectory.path)/\(stagingName)", create: true)
-    guard try staging.list().isEmpty else {
-      throw CommandFailure(
-        .usage, "\(staging.path) was left by an interrupted run; delete it and retry")
-    }
-    let lock = try staging.lock()
-    defer { lock.release() }
-    let group = try writeLog(recovery, id, at: peerAddress, in: staging)
-    try parentDirectory.rename(stagingName, to: name)
-    try parentDirectory.sync(nil)
-    return group
   }
 
   private func writeLog(

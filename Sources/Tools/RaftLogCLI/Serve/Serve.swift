@@ -46,7 +46,6 @@ struct Serve: ParsableCommand {
       let sources = try SettingsReader(options)
       log = try ServeLog(sources)
       var settings = try ServeSettings(sources, memory: memory)
-      try RecoverQuorum.checkForInterruptedRecovery(at: settings.path)
       // The default `RLIMIT_NOFILE` is often far lower than the system allows.
       _ = raftlog_raise_descriptor_limit()
       settings.server?.limitClients(to: DescriptorBudget.current.clients)

@@ -31,7 +31,7 @@ struct ReadProbe {
 
   /// Creates a probe that reads the same bytes as a replay: all segments of the log, without the
   /// zeros at the end of the last segment.
-  init(log directory: String) throws(StorageError) {
+  init(log directory: String) throws {
     let evidence = try DirectoryEvidence.collect(POSIXDirectory(path: directory))
     self.init(
       evidence.segments.map { segment in
