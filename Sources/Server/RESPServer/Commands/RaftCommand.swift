@@ -84,20 +84,14 @@ enum RaftCommand {
   private func describe(
     _ status: Status, _ storage: StorageStatus, _ readiness: Readiness, isMemoryFull: Bool
   ) -> Reply {
-    let memory = [("memory_full", isMemoryFull ? "yes" : "no")]
-    return switch self {
+    switch self {
     case .members:
       .array(
-        status.configuration.configuration.members.map {
+        status.members.map {
           .array([.integer(Int64($0.id)), .bulk($0.address), .bulk("\($0.suffrage)")])
         })
     case .leader: status.leader.map { .integer(Int64($0)) } ?? .null
-    default:
-      .text(
-        (status.infoFields + readiness.statusFields + memory + storage.infoFields).map {
-          "\($0):\($1)\r\n"
-        }
-        .joined())
+    default: .text(StatusFields(status, storage, readiness, isMemoryFull: isMemoryFull).text)
     }
   }
 }
@@ -117,68 +111,6 @@ extension Arguments {
         "ERR invalid address '\(address)'; expected host:port, such as 10.0.0.4:7001")
     }
     return peer
-  }
-}
-
-extension Status {
-  /// The field names and values for `RAFT STATUS` and `INFO`, in display order.
-  var infoFields: [(String, String)] {
-    let configuration = configuration.configuration
-    var lines = [
-      ("id", "\(id)"), ("role", role.rawValue), ("term", "\(hardState.term)"),
-      ("leader", leader.map { "\($0)" } ?? "none"), ("commit", "\(commit)"),
-      ("applied", "\(applied)"), ("first", "\(compacted + 1)"), ("last", "\(last.index)"),
-      ("durable", "\(durable)"), ("intact", lossRecord == nil ? "yes" : "no"),
-      ("snapshot", "\(snapshot?.index ?? 0)"),
-      ("members", "\(configuration.members.count)"),
-    ]
-    lines.append(("client", clientAddresses[id] ?? "none"))
-    lines.append(("leader_client", leader.flatMap { clientAddresses[$0] } ?? "none"))
-    for member in configuration.members {
-      var fields = ["address=\(member.address)", "suffrage=\(member.suffrage)"]
-      if let peer = peers.first(where: { $0.id == member.id }) {
-        fields += ["state=\(peer.state.rawValue)", "match=\(peer.match)"]
-        fields.append("lag=\(last.index - min(peer.match, last.index))")
-        fields.append("responsive=\(peer.isResponsive ? "yes" : "no")")
-        if let file = peer.transfer { fields.append("file=\(file.received)/\(file.bytes)") }
-      }
-      if let client = clientAddresses[member.id] { fields.append("client=\(client)") }
-      lines.append(("member\(member.id)", fields.joined(separator: ",")))
-    }
-    return lines
-  }
-}
-
-extension Readiness {
-  /// The fields for `RAFT STATUS`.
-  fileprivate var statusFields: [(String, String)] {
-    guard let reason else { return [("ready", "yes")] }
-    return [("ready", "no"), ("reason", "\(reason)"), ("detail", message)]
-  }
-}
-
-extension StorageStatus {
-  /// The fields for `RAFT STATUS`. The fault comes last in its line, because it may contain commas.
-  fileprivate var infoFields: [(String, String)] {
-    let files = damagedFiles.map {
-      "file=\($0.name),state=\($0.state.rawValue),entries=\($0.entries),fault=\($0.fault)"
-    }
-    return [("disk_full", isDiskFull ? "yes" : "no"), ("unrepaired", "\(unrepairedFileCount)")]
-      + files.enumerated().map { ("damage\($0)", $1) } + (archive?.infoFields ?? [])
-  }
-}
-
-extension ArchiveStatus {
-  /// The fields for `RAFT STATUS`.
-  fileprivate var infoFields: [(String, String)] {
-    let fields = [
-      ("archive_first", restorePoints.map { "\($0.lowerBound)" } ?? "none"),
-      ("archive_last", restorePoints.map { "\($0.upperBound)" } ?? "none"),
-      ("archive_gaps", "\(gapCount)"), ("archive_lag_entries", "\(lagEntries)"),
-      ("archive_lag_seconds", "\(lag.components.seconds)"),
-    ]
-    guard let error else { return fields }
-    return fields + [("archive_error", String(error.map { $0.isNewline ? " " : $0 }))]
   }
 }
 

@@ -51,7 +51,7 @@ struct ServerReport {
   private typealias Fields = [(String, String)]
 
   private var sections: [(name: String, lines: Fields)] {
-    let raft: Fields = (status?.infoFields ?? []).map { ("raft_\($0.0)", $0.1) }
+    let raft: Fields = (status.map { StatusFields($0).pairs } ?? []).map { ("raft_\($0)", $1) }
     let keys: Fields = [
       ("db0", "keys=\(keyspace.count),expires=\(keyspace.expiringCount),avg_ttl=0")
     ]

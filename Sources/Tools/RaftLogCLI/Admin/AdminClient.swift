@@ -2,6 +2,7 @@ import ArgumentParser
 import Configuration
 import NIOCore
 import RESPCodec
+import RESPServer
 import RaftClusterTools
 import RaftLog
 import RaftLogToolSupport
@@ -100,12 +101,12 @@ struct AdminClient: Sendable {
       var reports: [(Int, NodeStatusReport)] = []
       for await report in group {
         reports.append(report)
-        if untilLeader, report.1["role"] == "leader" { group.cancelAll() }
+        if untilLeader, report.1.isLeader { group.cancelAll() }
       }
       return reports.sorted { $0.0 < $1.0 }.map(\.1)
     }
     let newest = reports.filter { $0.leader != nil }.max { $0.term < $1.term }
-    guard !reports.contains(where: { $0["role"] == "leader" }), let leader = newest?.leader,
+    guard !reports.contains(where: \.isLeader), let leader = newest?.leader,
       !nodes.contains(where: { $0.address == leader.address })
     else { return reports }
     return reports + [await fetchStatus(of: leader)]
@@ -181,15 +182,9 @@ struct AdminClient: Sendable {
     throw ClientError("\(reason) (\(remedy))", isDenied: true)
   }
 
-  private static func parseStatus(_ reply: Reply) throws(ClientError) -> [String: String] {
+  private static func parseStatus(_ reply: Reply) throws(ClientError) -> StatusFields {
     switch reply {
-    case .bulk(let text):
-      var fields: [String: String] = [:]
-      for line in String(decoding: text, as: UTF8.self).split(separator: "\r\n") {
-        let parts = line.split(separator: ":", maxSplits: 1)
-        if parts.count == 2 { fields[String(parts[0])] = String(parts[1]) }
-      }
-      return fields
+    case .bulk(let text): return StatusFields(parsing: String(decoding: text, as: UTF8.self))
     case .error(let reason): throw ClientError(reason)
     default: throw ClientError("unexpected reply; the server may not be a raftlog node")
     }
@@ -200,14 +195,16 @@ struct AdminClient: Sendable {
 struct NodeStatusReport: Sendable {
   /// The client address to which the request was sent.
   var node: PeerAddress
-  var result: Result<[String: String], ClientError>
+  var result: Result<StatusFields, ClientError>
 
   var error: ClientError? { if case .failure(let error) = result { error } else { nil } }
+  var fields: StatusFields? { try? result.get() }
   var address: String { node.address }
+  var isLeader: Bool { self["role"] == "leader" }
   var term: Term { self["term"].flatMap { Term($0) } ?? 0 }
 
   /// The ID and client address of the leader, if the node knows both.
   var leader: PeerAddress? { PeerAddress("\(self["leader"] ?? "")=\(self["leader_client"] ?? "")") }
 
-  subscript(name: String) -> String? { (try? result.get())?[name] }
+  subscript(name: String) -> String? { fields?[name] }
 }

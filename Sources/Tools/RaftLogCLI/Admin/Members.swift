@@ -1,5 +1,6 @@
 import ArgumentParser
 import LogFormat
+import RESPServer
 import RaftLog
 import RaftLogToolSupport
 
@@ -28,7 +29,12 @@ struct Members: ParsableCommand {
     func run() throws {
       try runCommand {
         let members = try MembershipSession(connection).members()
-        let rows = [["NODE", "ADDRESS", "SUFFRAGE", "LAG", "CLIENT"]] + members.map(\.row)
+        var rows = [["NODE", "ADDRESS", "SUFFRAGE", "LAG", "CLIENT"]]
+        for (id, fields) in members {
+          let lag = fields["responsive"] == "no" ? "not responding" : fields["lag"] ?? "leader"
+          let cells = ["\(id)", fields["address"], fields["suffrage"], lag, fields["client"]]
+          rows.append(cells.map { $0 ?? "-" })
+        }
         let widths = rows[0].indices.map { column in rows.map { $0[column].count }.max() ?? 0 }
         var output = Output.standard
         for row in rows {

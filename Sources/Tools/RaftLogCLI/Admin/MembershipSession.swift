@@ -1,6 +1,7 @@
 import LogFormat
 import NIOCore
 import RESPCodec
+import RESPServer
 import RaftClusterTools
 import RaftLog
 import RaftLogToolSupport
@@ -18,33 +19,8 @@ struct MembershipSession {
 
   init(_ options: ConnectionOptions) throws { client = try AdminClient(options) }
 
-  /// A member as reported in the leader's `RAFT STATUS`.
-  struct Member {
-    var id: NodeID
-    /// The member's status fields. All members have `address` and `suffrage`. Followers also have
-    /// `state`, `match` and `lag` (in entries).
-    var fields: [String: String]
-
-    var row: [String] {
-      let lag = fields["responsive"] == "no" ? "not responding" : fields["lag"] ?? "leader"
-      return [
-        "\(id)", fields["address"] ?? "-", fields["suffrage"] ?? "-",
-        lag, fields["client"] ?? "-",
-      ]
-    }
-  }
-
-  func members() throws -> [Member] {
-    let leader = try findLeader()
-    var members: [Member] = []
-    for (name, value) in leader.fields where name.hasPrefix("member") {
-      guard let id = NodeID(name.dropFirst("member".count)) else { continue }
-      let pairs = value.split(separator: ",").map { $0.split(separator: "=", maxSplits: 1) }
-      let fields = pairs.filter { $0.count == 2 }.map { (String($0[0]), String($0[1])) }
-      members.append(Member(id: id, fields: Dictionary(fields) { first, _ in first }))
-    }
-    return members.sorted { $0.id < $1.id }
-  }
+  /// Returns the members as the leader reports them.
+  func members() throws -> [(id: NodeID, fields: StatusFields)] { try findLeader().fields.members }
 
   /// Sends a membership command to the leader and waits for the reply.
   func submit(_ command: [String]) throws {
@@ -115,15 +91,13 @@ struct MembershipSession {
     }
   }
 
-  private func findLeader() throws -> (node: PeerAddress, fields: [String: String]) {
+  private func findLeader() throws -> (node: PeerAddress, fields: StatusFields) {
     let deadline = ContinuousClock.now + Self.leaderTimeout
     let progress = ProgressLine("waiting for a leader")
     while true {
       let reports = blocking { await client.fetchStatuses(untilLeader: true) }
-      if let i = reports.firstIndex(where: { $0["role"] == "leader" }),
-        let fields = try? reports[i].result.get()
-      {
-        return (reports[i].node, fields)
+      if let leader = reports.first(where: \.isLeader), let fields = leader.fields {
+        return (leader.node, fields)
       }
       let errors = reports.compactMap { node in node.error.map { "\(node.address): \($0)" } }
       // Waiting cannot help if no node has answered and the credentials are wrong.

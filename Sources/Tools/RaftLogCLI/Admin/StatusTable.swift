@@ -1,3 +1,4 @@
+import RESPServer
 import RaftLogToolSupport
 
 /// The table printed by `raftlog status`, with one row per node and the leader in bold.
@@ -7,11 +8,10 @@ struct StatusTable {
   init(_ nodes: [NodeStatusReport]) { self.nodes = nodes }
 
   var exitStatus: ExitStatus {
-    if nodes.contains(where: { Self.damage(of: $0).contains { $0.state == "unrepairable" } }) {
-      return .corrupt
-    }
+    let damagedFiles = nodes.flatMap { $0.fields?.damagedFiles ?? [] }
+    if damagedFiles.contains(where: { $0["state"] == "unrepairable" }) { return .corrupt }
     let ready = nodes.filter { $0["ready"] == "yes" }
-    guard ready.contains(where: { $0["role"] == "leader" }) else { return .ioError }
+    guard ready.contains(where: \.isLeader) else { return .ioError }
     return ready.count == nodes.count ? .clean : .recoverable
   }
 
@@ -47,7 +47,7 @@ struct StatusTable {
         }
       } else {
         let line = row(columns.map { $0.cells[i] })
-        lines.append(terminal.styled(line, node["role"] == "leader" ? .heading : .plain))
+        lines.append(terminal.styled(line, node.isLeader ? .heading : .plain))
       }
     }
     let notes =
@@ -60,11 +60,7 @@ struct StatusTable {
   /// Describes why a node is not ready or rejects writes, and the members that do not respond to it
   /// as their leader.
   private static func problems(of node: NodeStatusReport) -> [String] {
-    let fields = (try? node.result.get()) ?? [:]
-    let silent = fields.filter {
-      $0.key.hasPrefix("member") && $0.value.split(separator: ",").contains("responsive=no")
-    }
-    .compactMap { UInt64($0.key.dropFirst("member".count)) }.sorted()
+    let silent = (node.fields?.members ?? []).filter { $0.fields["responsive"] == "no" }.map(\.id)
     let unready = node["reason"].map {
       ["node \(node["id"] ?? "-") is not ready (\($0)): \(node["detail"] ?? "")"]
     }
@@ -77,7 +73,7 @@ struct StatusTable {
   /// Describes the archive as the leader sees it, and any node's failure to use it.
   private static func archiveNotes(of node: NodeStatusReport) -> [String] {
     let failure = node["archive_error"].map { ["node \(node["id"] ?? "-") cannot archive: \($0)"] }
-    guard node["role"] == "leader", let first = node["archive_first"],
+    guard node.isLeader, let first = node["archive_first"],
       let last = node["archive_last"], let gaps = node["archive_gaps"],
       let entries = node["archive_lag_entries"], let seconds = node["archive_lag_seconds"]
     else { return failure ?? [] }
@@ -100,35 +96,20 @@ struct StatusTable {
     ),
   ]
 
-  private typealias Damage = (
-    file: Substring, state: Substring, entries: Substring, fault: Substring
-  )
-
-  /// Parses the fields `damage0`, `damage1` and so on.
-  private static func damage(of node: NodeStatusReport) -> [Damage] {
-    var files: [Damage] = []
-    while let field = node["damage\(files.count)"] {
-      let values = field.split(separator: ",", maxSplits: 3).map {
-        $0.drop { $0 != "=" }.dropFirst()
-      }
-      guard values.count == 4 else { break }
-      files.append((values[0], values[1], values[2], values[3]))
-    }
-    return files
-  }
-
   private static func damagedFiles(of node: NodeStatusReport) -> [String] {
-    damage(of: node).map { file, state, entries, fault in
-      let range = entries == "none" ? "" : ", \(describe(entries: entries))"
+    (node.fields?.damagedFiles ?? []).map { file in
+      let (name, state, fault) = (file["file"] ?? "-", file["state"] ?? "-", file["fault"] ?? "")
+      let range =
+        file["entries"].flatMap { $0 == "none" ? nil : ", \(describe(entries: $0))" } ?? ""
       let advice =
         state == "unrepairable"
         ? "; if no member has an intact copy, see `raftlog recover-quorum`" : ""
-      return "node \(node["id"] ?? "-"): \(file) (\(state)\(range)): \(fault)\(advice)"
+      return "node \(node["id"] ?? "-"): \(name) (\(state)\(range)): \(fault)\(advice)"
     }
   }
 
   /// Describes a range of the form `5-9` or `5-`.
-  private static func describe(entries range: Substring) -> String {
+  private static func describe(entries range: String) -> String {
     let bounds = range.split(separator: "-")
     if bounds.count == 1 { return "entries from \(bounds[0]) onward" }
     return bounds.count == 2 && bounds[0] == bounds[1] ? "entry \(bounds[0])" : "entries \(range)"
