@@ -55,7 +55,7 @@ final class LogCleaner: @unchecked Sendable {
   private func checkLater() {
     guard let node, node.outcome == nil else { return }
     // A fast writer can fill a small quota within one interval, so check sooner while the log grows.
-    let last = node.preparedRuntime.logSpace?.segments.last?.lastIndex ?? 0
+    let last = node.runtime.logSpace?.segments.last?.lastIndex ?? 0
     let hasGrown = exchange(&checkedIndex, with: last) < last
     quietChecks = hasGrown ? 0 : min(quietChecks + 1, Self.quietChecksMax)
     let delay =
@@ -67,8 +67,8 @@ final class LogCleaner: @unchecked Sendable {
 
   /// Selects records to relocate, if that is worthwhile.
   private func check() {
-    guard let node, let term = node.preparedRuntime.leaderTerm,
-      let space = node.preparedRuntime.logSpace,
+    guard let node, let term = node.runtime.leaderTerm,
+      let space = node.runtime.logSpace,
       space.relocationBytesMax > 2 * Self.entryOverheadBytes
     else { return checkLater() }
     let stepBytes = min(
@@ -122,7 +122,7 @@ final class LogCleaner: @unchecked Sendable {
     let payload = steps[steps.startIndex].encoded(bodies: bodies)
     let (count, bytes) = (bodies.count, payload.count)
     // Without space, wait for the snapshot that deletes the segments emptied so far.
-    guard let node, let space = node.preparedRuntime.logSpace,
+    guard let node, let space = node.runtime.logSpace,
       bytes + Self.entryOverheadBytes <= space.relocationBytesMax
     else { return checkLater() }
     node.perform(payload: payload, fence: term, freesSpace: true) { [self] result in

@@ -38,12 +38,12 @@ final class ExpiryTimer: @unchecked Sendable {
     let now = host.wallClockMilliseconds
     let remaining = deadline - Int64(clamping: now)
     guard remaining <= 0 else { return check(after: .milliseconds(min(remaining, Self.waitMax))) }
-    guard let term = node.preparedRuntime.leaderTerm else {
+    guard let term = node.runtime.leaderTerm else {
       return check(after: Self.retryInterval)
     }
     isProposing = true
     let payload = Transaction(time: now, requests: []).encoded
-    let isFull = node.preparedRuntime.logSpace?.pressure == .full
+    let isFull = node.runtime.logSpace?.pressure == .full
     node.performWithoutGrowth(payload, fence: term) { [self] result in
       let hasFailed = (try? result.get()) == nil
       let delay = isFull ? Self.fullDiskInterval : hasFailed ? Self.retryInterval : Self.interval

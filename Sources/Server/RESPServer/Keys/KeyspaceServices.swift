@@ -18,7 +18,7 @@ package final class KeyspaceServices: Sendable {
     _ node: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost,
     cacheBytes: Int = 32 << 20, cleaning: CleaningPolicy = CleaningPolicy()
   ) {
-    loader = RecordLoader(node.preparedRuntime, cacheBytes: cacheBytes)
+    loader = RecordLoader(node.runtime, cacheBytes: cacheBytes)
     Self.startExpiry(node, on: host)
     LogCleaner(node, on: host, loader: loader, policy: cleaning).start()
   }

@@ -259,7 +259,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     if let version = output.watchVersion { connection.confirmWatch(at: version) }
     // This runs before the node learns of any later entry, so the records are still in the log.
     if output.pinIndex < .max {
-      exchange(&pin, with: service.log.preparedRuntime.pinEntries(from: output.pinIndex))?.release()
+      exchange(&pin, with: service.log.runtime.pinEntries(from: output.pinIndex))?.release()
     }
     // Cancel the drain timer, because the client has made progress: the operation that just
     // finished could not have started unless the channel had room for more replies.

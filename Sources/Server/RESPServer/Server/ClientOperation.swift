@@ -133,7 +133,7 @@ final class ClientOperation: @unchecked Sendable {
       let payload = Transaction.replacingTime(in: deletions.payload, with: now)
       wait.isExempt =
         deletions.hasDeletion && service.admission.exemptDeletionCount < Self.exemptDeletionsMax
-        && !service.log.preparedRuntime.hasDeletionMargin
+        && !service.log.runtime.hasDeletionMargin
       service.log.performWithoutGrowth(payload, exempt: wait.isExempt) { [self] in
         handleWriteResult($0)
       }
@@ -275,7 +275,7 @@ final class ClientOperation: @unchecked Sendable {
       service.admission.synchronize(with: usage, at: service.host.now)
       if let output { finish(with: output) } else { retry() }
     case .failure(let failure):
-      let error = service.log.preparedRuntime.explain(failure)
+      let error = service.log.runtime.explain(failure)
       guard !shouldRetry(after: error) else { return retryLater() }
       releaseAdmission(isOutcomeUnknown: error.mayHaveTakenEffect)
       fail(with: error.reply)
@@ -325,7 +325,7 @@ final class ClientOperation: @unchecked Sendable {
       return !hasTimedOut && error.message != ReplicatedLogError.onlyLargeDeletions.message
     }
     // All nodes take their snapshots at about the same time, so the leader may soon have space.
-    if service.log.preparedRuntime.isTakingSnapshot { wait.deadline = now + Self.spaceTimeout }
+    if service.log.runtime.isTakingSnapshot { wait.deadline = now + Self.spaceTimeout }
     if !hasTimedOut, now < wait.deadline, wait.deletions?.omitted.isEmpty != true { return true }
     wait.proposesDeletions = wait.deletions != nil
     return wait.proposesDeletions

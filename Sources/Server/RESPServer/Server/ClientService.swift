@@ -55,7 +55,7 @@ package final class ClientService: Sendable {
     guard !exchange(&clients.isWatchingBlockedClients, with: true) else { return }
     host.execute(at: host.now + .milliseconds(250)) { [self] in
       clients.isWatchingBlockedClients = false
-      if let outage = log.preparedRuntime.outage {
+      if let outage = log.runtime.outage {
         for handler in clients.all { handler.releaseBlockedRead(in: outage) }
       }
       if log.outcome == nil, clients.blockedCount > 0 { watchBlockedReaders() }

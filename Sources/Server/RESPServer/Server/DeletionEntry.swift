@@ -44,7 +44,7 @@ extension ReplicatedStateMachine<KeyspaceMachine> {
     _ payload: Bytes, fence: Term? = nil, exempt: Bool = false,
     _ reply: @escaping @Sendable (Result<KeyspaceMachine.Output, ReplicatedLogError>) -> Void
   ) {
-    guard !exempt, !preparedRuntime.hasDeletionMargin else {
+    guard !exempt, !runtime.hasDeletionMargin else {
       return perform(payload: payload, fence: fence, freesSpace: true, reply)
     }
     readImmediately { [self] result in

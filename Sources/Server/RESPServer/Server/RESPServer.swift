@@ -103,7 +103,7 @@ package final class RESPServer: Service, @unchecked Sendable {
   /// Connections that are still open after `shutdownGracePeriod` are closed forcibly. This method
   /// returns without waiting for the connections to close.
   package func stop() {
-    service.log.preparedRuntime.announceShutdown()
+    service.log.runtime.announceShutdown()
     let isScheduled = host.execute { [self] in
       guard !isStopping else { return }
       isStopping = true

@@ -30,7 +30,7 @@ final class RecordLoader: @unchecked Sendable {
     }
   }
 
-  private let runtime: NodeHandle
+  private let runtime: any ServerRuntime
   private var cache: PageCache
   private var queue = Deque<Load>()
   private var readCount = 0
@@ -43,7 +43,7 @@ final class RecordLoader: @unchecked Sendable {
   /// One read continues across this many entries without a needed record.
   private static let gapMax: LogIndex = 16
 
-  init(_ runtime: NodeHandle, cacheBytes: Int) {
+  init(_ runtime: any ServerRuntime, cacheBytes: Int) {
     (self.runtime, cache) = (runtime, PageCache(bytesMax: cacheBytes))
   }
 

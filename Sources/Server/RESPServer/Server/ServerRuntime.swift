@@ -1,0 +1,33 @@
+import LogFormat
+import RaftLog
+
+/// What the server needs from a node's runtime, apart from proposing commands and reading state.
+///
+/// `NodeHandle` documents the members, most of which must be used on the event loop.
+protocol ServerRuntime: Sendable {
+  // For failing and draining clients.
+  var outage: Outage? { get }
+  func explain(_ error: ReplicatedLogError) -> ReplicatedLogError
+  func announceShutdown()
+
+  // For expiry, log cleaning and writes to a full disk.
+  var leaderTerm: Term? { get }
+  var logSpace: LogSpace? { get }
+  var hasDeletionMargin: Bool { get }
+  var isTakingSnapshot: Bool { get }
+
+  // For loading stream records from the log.
+  var host: any NodeHost { get }
+  var commitIndex: LogIndex { get }
+  func pinEntries(from index: LogIndex) -> LogPin
+  func readEntries(
+    from first: LogIndex, through last: LogIndex,
+    _ reply: @escaping @Sendable (Result<CommittedPage, ReplicatedLogError>) -> Void)
+}
+
+extension NodeHandle: ServerRuntime {}
+
+extension ClusterNode {
+  /// The runtime of a prepared node. Unlike an existential, the opaque type keeps calls direct.
+  var runtime: some ServerRuntime { preparedRuntime }
+}
