@@ -157,7 +157,7 @@ package struct ManifestEdit: Hashable, Sendable {
       throw FormatError(
         .outOfRange,
         "manifest edit of \(count) bytes exceeds the limit of \(Layout.editBytesMax); "
-          + "compact the log or use larger segments")
+          + "trim the log or use larger segments")
     }
   }
 

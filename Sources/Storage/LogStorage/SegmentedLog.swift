@@ -533,7 +533,7 @@ public final class SegmentedLog: Sendable {
   ///
   /// - Parameter index: The index of the entry.
   /// - Returns: The entry, which is written but not necessarily durable.
-  /// - Throws: `LogError` with `trimmed` if the entry was compacted, `outOfRange` if it has not
+  /// - Throws: `LogError` with `trimmed` if the entry was trimmed, `outOfRange` if it has not
   ///   been written, `corrupt` if verification fails, or `storage` if I/O fails.
   public func read(_ index: LogIndex) throws(LogError) -> Entry {
     Self.detach(try read(index...index, bytesMax: .max)[0])

@@ -27,7 +27,7 @@ struct Raftlog: ParsableCommand {
       """,
     version: Program.version,
     subcommands: [
-      Append.self, Read.self, Compact.self, Truncate.self, Serve.self, StatusCommand.self,
+      Append.self, Read.self, Trim.self, Truncate.self, Serve.self, StatusCommand.self,
       Members.self,
       BackupCommand.self, RestoreCommand.self, RecoverQuorum.self, Scrub.self,
       Demo.self,
@@ -36,6 +36,9 @@ struct Raftlog: ParsableCommand {
   static func main() {
     StandardStreams.prepare()
     Arguments.requireUTF8(for: "raftlog")
+    if CommandLine.arguments.dropFirst().first == "compact" {
+      exit(withError: ValidationError("Unknown subcommand 'compact'. Did you mean 'trim'?"))
+    }
     main(nil)
   }
 }

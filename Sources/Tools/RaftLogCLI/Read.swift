@@ -108,13 +108,13 @@ struct Read: ParsableCommand {
     finding.severity >= .corrupt || (!isLive && finding.verdict != .leftover)
   }
 
-  /// Throws if `--from` or `--to` refers to a compacted entry.
+  /// Throws if `--from` or `--to` refers to a trimmed entry.
   private func validateRange(_ view: LogView) throws {
     let first = view.firstIndex
     guard let missing = [range.from, range.to].compactMap({ $0 }).first(where: { $0 < first })
     else { return }
     throw LogError(
-      .trimmed, "\(data.path): entry \(missing) was compacted; the log begins at \(first)")
+      .trimmed, "\(data.path): entry \(missing) was trimmed; the log begins at \(first)")
   }
 
   // MARK: Printing
@@ -131,14 +131,14 @@ struct Read: ParsableCommand {
       }
     } catch let error as LogError {
       try output.flush()
-      throw try compactionError(at: next, replacing: error, directory) ?? error
+      throw try trimError(at: next, replacing: error, directory) ?? error
     }
     try output.flush()
   }
 
-  /// Returns a `trimmed` error if `error` occurred because a concurrent compaction deleted a
+  /// Returns a `trimmed` error if `error` occurred because a concurrent trim deleted a
   /// segment. Otherwise returns `nil`.
-  private func compactionError(
+  private func trimError(
     at next: LogIndex, replacing error: LogError, _ directory: POSIXDirectory
   ) throws -> LogError? {
     guard error.storageError?.isNotFound == true,
@@ -146,7 +146,7 @@ struct Read: ParsableCommand {
     else { return nil }
     return LogError(
       .trimmed,
-      "\(data.path): a concurrent compaction deleted \(RangeFormat.entries(next, first - 1)); "
+      "\(data.path): a concurrent trim deleted \(RangeFormat.entries(next, first - 1)); "
         + "the log now begins at \(first)")
   }
 

@@ -1,4 +1,4 @@
-"""`raftlog append`, `read`, `compact` and `truncate` on an intact log."""
+"""`raftlog append`, `read`, `trim` and `truncate` on an intact log."""
 
 import filecmp
 import re
@@ -107,23 +107,23 @@ def trimmed():
     log = Log("log")
     log.append(["one", "two", "three", "four"])
     assert "entry 3" in raftlog("truncate", "--data", log, "--after", 3).stderr
-    assert "entry 3" in raftlog("compact", "--data", log, "--through", 2).stderr
+    assert "entry 3" in raftlog("trim", "--data", log, "--through", 2).stderr
     return log
 
 
-def test_truncate_and_compact_remove_both_ends(trimmed):
+def test_truncate_and_trim_remove_both_ends(trimmed):
     assert quiet(trimmed.read()).stdout == "three\n"
 
 
 @pytest.mark.parametrize(
     "command, message",
     [
-        ("raftlog read --from 2 --data", r"entry 2.*compacted.* 3\b"),
+        ("raftlog read --from 2 --data", r"entry 2.*trimmed.* 3\b"),
         ("raftlog read --to 2 --data", r" 3\b"),
         ("raftlog read --from 1 --follow --data", r" 3\b"),
         ("walinspect follow --from 1", r" 3\b"),
-        ("raftlog compact --through 4 --data", "entry 3"),
-        (f"raftlog compact --through {INDEX_MAX} --data", "entry 3"),
+        ("raftlog trim --through 4 --data", "entry 3"),
+        (f"raftlog trim --through {INDEX_MAX} --data", "entry 3"),
         ("raftlog truncate --after 4 --data", "entry 3"),
         ("raftlog truncate --after 1 --data", "entry 3"),
     ],
@@ -132,8 +132,8 @@ def test_index_outside_the_log_reports_the_available_range(trimmed, command, mes
     assert has_line(run(*command.split(), trimmed, status=Exit.NOT_FOUND).stderr, message)
 
 
-def test_compacting_a_compacted_prefix_succeeds(trimmed):
-    raftlog("compact", "--data", trimmed, "--through", 1)
+def test_trimming_a_trimmed_prefix_succeeds(trimmed):
+    raftlog("trim", "--data", trimmed, "--through", 1)
     assert trimmed.read().stdout == "three\n"
 
 

@@ -64,7 +64,7 @@ def test_truncation_starts_a_history_even_if_the_last_entry_is_the_same(source):
 
 
 def test_retention_deletes_only_what_the_newest_base_does_not_need(source):
-    raftlog("compact", "--data", source, "--through", 4)
+    raftlog("trim", "--data", source, "--through", 4)
     backup(source)
     assert "restore points: 4-9" in backup(source, "--retention", "1ms").stdout
     assert len(entry_objects()) == 2

@@ -233,7 +233,7 @@ def assert_rejected_unchanged(log, message):
     for command in (
         "raftlog append --data",
         "raftlog read --data",
-        "raftlog compact --through 1 --data",
+        "raftlog trim --through 1 --data",
         "walinspect repair --apply",
     ):
         assert has_line(run(*command.split(), log, status=Exit.INCOMPATIBLE).stderr, message)

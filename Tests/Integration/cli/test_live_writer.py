@@ -25,7 +25,7 @@ def writer(log):
     "command",
     [
         "raftlog append --data",
-        "raftlog compact --through 1 --data",
+        "raftlog trim --through 1 --data",
         "raftlog truncate --after 1 --data",
         "walinspect repair --apply",
     ],

@@ -115,7 +115,7 @@ def test_backup_restore_and_pruning(minio, source):
     before = minio.objects()
     source.append(["more"])
     backup(source)
-    raftlog("compact", "--data", source, "--through", 9)
+    raftlog("trim", "--data", source, "--through", 9)
     backup(source)
     assert "restore points: 9-10" in backup(source, "--retention", "1ms").stdout
     assert [key.split("/")[1] for key in minio.objects() if key in before] == ["archive2"] * 2

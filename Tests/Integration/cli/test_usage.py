@@ -30,7 +30,8 @@ USAGE_ERRORS = {
     "raftlog read --data new --to 0": r"\b1\b",
     "raftlog read --data new --from 5 --to 2": "--to 2.*--from 5",
     f"raftlog read --data new --from {2**64}": "--from",
-    "raftlog compact --data new": "--through",
+    "raftlog compact --data new --through 1": "compact.*trim",
+    "raftlog trim --data new": "--through",
     "raftlog truncate --data new --after x": "--after",
     "raftlog serve --id 2 --data new --peers 1=127.0.0.1:7001": "node 2",
     "raftlog serve --id 1 --data new --peers 1=nowhere": "ID=HOST:PORT",
@@ -92,7 +93,7 @@ def non_logs(scratch):
 @pytest.mark.parametrize("path", ["nowhere", "empty", "foreign", "file", "file/below", "pipe"])
 class TestPathWithoutLog:
     def test_raftlog_reports_not_found(self, path):
-        for command in ("read", "compact --through 1", "truncate --after 1"):
+        for command in ("read", "trim --through 1", "truncate --after 1"):
             assert path in raftlog(*command.split(), "--data", path, status=Exit.NOT_FOUND).stderr
 
     def test_walinspect_reports_not_found(self, path):

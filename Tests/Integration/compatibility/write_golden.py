@@ -37,7 +37,7 @@ def write_log(clock):
     writer = log.writer("--segment-bytes", 16384, env=clock)
     writer.send(*lines)
     assert writer.close() == 0
-    raftlog("compact", "--data", log, "--through", 3)
+    raftlog("trim", "--data", log, "--through", 3)
     raftlog("truncate", "--data", log, "--after", 11)
     raftlog("backup", "--data", log, "--to", "log-archive", env=clock)
     later = ["replacement 12", "NUL \0 and CR \r", "last"]

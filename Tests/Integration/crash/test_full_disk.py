@@ -87,6 +87,6 @@ def test_log_survives_a_full_disk_and_resumes_when_space_is_freed(disk):
     assert last >= max(second_full, writer.acknowledged)
 
     # Compaction works on the full disk and frees enough space to append.
-    raftlog("compact", "--data", log, "--through", first_full)
+    raftlog("trim", "--data", log, "--through", first_full)
     assert check_entries(log, lines_then_filler, first=first_full + 1) == last
     log.append(["more"])

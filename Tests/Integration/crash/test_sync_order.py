@@ -74,7 +74,7 @@ def test_recovery_after_sigkill_syncs_in_order(log):
 def test_segment_rollover_and_compaction_sync_in_order(scratch):
     log = Log(scratch / "new/nested/log")
     check_single_appends(log, 40, *SMALL_SEGMENTS, syncs=160, renames=15, directories=3)
-    run(*TRACED, "raftlog", "compact", "--data", log, "--through", 36)
+    run(*TRACED, "raftlog", "trim", "--data", log, "--through", 36)
     check_trace(stored=40, check_removals=True, removals=10, syncs=4)
     check_single_appends(log, 10, *SMALL_SEGMENTS, stored=40, renames=3)
 

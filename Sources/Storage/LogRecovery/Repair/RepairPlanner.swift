@@ -339,7 +339,7 @@ struct RepairPlanner {
       if manifests.isEmpty {
         notes.append(
           "without a manifest, the log's original range is unknown: any entries before index "
-            + "\(kept.first) were either compacted or lost, and segments after index "
+            + "\(kept.first) were either trimmed or lost, and segments after index "
             + "\(kept.last) may be missing"
         )
       }

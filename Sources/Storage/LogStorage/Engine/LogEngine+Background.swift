@@ -74,7 +74,7 @@ extension LogEngine {
       LogError(
         .quotaExceeded,
         "quota exceeded: the log uses \(diskBytes) of \(options.bytesMax ?? 0) bytes and needs a "
-          + "new segment; compact the log or raise the quota"), [])
+          + "new segment; trim the log or raise the quota"), [])
     return nil
   }
 

@@ -355,7 +355,7 @@ extension LogEngine {
       _ = queue.removeFirst()
       let error = LogError(
         .outOfRange,
-        "cannot compact through entry \(index): the log ends at \(appender.end.index)")
+        "cannot trim through entry \(index): the log ends at \(appender.end.index)")
       failures.append(FailedRequests(tickets: [ticket...ticket], error: error))
       // The failed compaction no longer restricts how far the log may be truncated. Recompute that
       // limit from the compactions that are still queued.

@@ -329,7 +329,7 @@ package struct LogEngine: ~Copyable {
     guard index >= max(firstIndex, compactingThrough) else {
       throw LogError(
         .trimmed,
-        "cannot reset to compacted index \(index): the log begins at "
+        "cannot reset to trimmed index \(index): the log begins at "
           + "\(max(firstIndex, compactingThrough + 1))")
     }
     guard index < Layout.indexMax, term <= Layout.indexMax else {
@@ -428,7 +428,7 @@ package struct LogEngine: ~Copyable {
     guard index <= durableIndex, index <= lastIndex else {
       throw LogError(
         .outOfRange,
-        "cannot compact through entry \(index): the last durable entry is "
+        "cannot trim through entry \(index): the last durable entry is "
           + "\(min(durableIndex, lastIndex))")
     }
     let ticket = makeTicket()

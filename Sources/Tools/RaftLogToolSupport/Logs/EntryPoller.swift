@@ -4,7 +4,7 @@ import LogRecovery
 
 /// Polls a log that another process is writing, and delivers its entries in order.
 ///
-/// Entries are never skipped silently. Truncation, and compaction of unread entries, produce a
+/// Entries are never skipped silently. Truncation, and trimming of unread entries, produce a
 /// warning.
 package struct EntryPoller {
   private var tailer: LogTailer
@@ -58,7 +58,7 @@ package struct EntryPoller {
         let first = entries[0].index
         if first > next, first > from {
           let skipped = RangeFormat.entries(max(next, from), first - 1)
-          onWarning("a concurrent compaction deleted unread \(skipped)")
+          onWarning("a concurrent trim deleted unread \(skipped)")
         }
         next = entries.last!.index + 1
         let requested = first < from ? entries.filter { $0.index >= from } : entries

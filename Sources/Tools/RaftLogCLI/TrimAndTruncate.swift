@@ -3,8 +3,8 @@ import LogRecovery
 import LogStorage
 import RaftLogToolSupport
 
-/// The `raftlog compact` command.
-struct Compact: ParsableCommand {
+/// The `raftlog trim` command.
+struct Trim: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Permanently deletes all entries up to and including an index.",
     discussion: """
