@@ -275,8 +275,8 @@ struct ManifestStateTests {
 
   @Test func imageEncodesEntireStateInOneEdit() throws {
     for expected in try states() {
-      for headroom in [0, 1, 4096, 32 << 10] {
-        let image = ManifestImage(state: expected, number: 77, preallocation: headroom)
+      for preallocation in [0, 1, 4096, 32 << 10] {
+        let image = ManifestImage(state: expected, number: 77, preallocation: preallocation)
         let header = try ManifestHeader(decoding: image.bytes.span)
         #expect(header.firstEditNumber == 77 && header.group == expected.group)
         #expect(header.incarnation == expected.incarnation)
@@ -288,7 +288,7 @@ struct ManifestStateTests {
         #expect(Layout.manifestHeader + first.extent == image.end)
         #expect(try state(first.edit.changes) == expected)
         #expect(image.bytes.count % Layout.page == 0)
-        #expect(image.bytes.count - image.end >= headroom)
+        #expect(image.bytes.count - image.end >= preallocation)
         #expect(image.bytes[image.end..<image.bytes.count].isZero)
       }
     }

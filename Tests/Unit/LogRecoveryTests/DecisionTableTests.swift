@@ -11,12 +11,12 @@ enum EvidenceCombinations {
 
   static let breaks: [BreakFacts] = BreakShape.allCases.flatMap { shape in
     LaterFrames.allCases.flatMap { later in
-      BreakFacts.WatermarkPosition.allCases.flatMap { watermark in
+      BreakFacts.OrdinalPosition.allCases.flatMap { durableOrdinal in
         BreakFacts.SegmentState.allCases.flatMap { segment in
           BreakFacts.Shutdown.allCases.flatMap { shutdown in
             [false, true].map { mayHaveUnreadableProof in
               BreakFacts(
-                shape: shape, later: later, watermark: watermark, segment: segment,
+                shape: shape, later: later, durableOrdinal: durableOrdinal, segment: segment,
                 shutdown: shutdown,
                 mayHaveUnreadableProof: mayHaveUnreadableProof)
             }
@@ -59,7 +59,7 @@ enum EvidenceCombinations {
 extension BreakFacts {
   /// Whether any evidence proves that the broken frame was synced.
   fileprivate var isProvenDurable: Bool {
-    watermark == .atOrBelow || segment == .ended || later == .proveDurable
+    durableOrdinal == .atOrBelow || segment == .ended || later == .proveDurable
   }
 
   fileprivate var verdict: Verdict { Verdict.decide(.segmentBreak(self)) }
@@ -87,12 +87,13 @@ struct DecisionTableTests {
   /// active segment, and the shutdown was unclean.
   private func breakVerdict(
     _ shape: BreakShape, _ later: LaterFrames = .none,
-    watermark: BreakFacts.WatermarkPosition = .above,
+    durableOrdinal: BreakFacts.OrdinalPosition = .above,
     segment: BreakFacts.SegmentState = .active, shutdown: BreakFacts.Shutdown = .unclean,
     mayHaveUnreadableProof: Bool = false
   ) -> Verdict {
     BreakFacts(
-      shape: shape, later: later, watermark: watermark, segment: segment, shutdown: shutdown,
+      shape: shape, later: later, durableOrdinal: durableOrdinal, segment: segment,
+      shutdown: shutdown,
       mayHaveUnreadableProof: mayHaveUnreadableProof
     ).verdict
   }
@@ -121,7 +122,7 @@ struct DecisionTableTests {
     }
     #expect(!Verdict.clean.preventsOpen)
     // Zeros in place of a durable batch are corruption.
-    #expect(breakVerdict(.zeros, watermark: .atOrBelow) == .corruptBatch)
+    #expect(breakVerdict(.zeros, durableOrdinal: .atOrBelow) == .corruptBatch)
   }
 
   /// Verdict B: the last body is invalid and has more zero sectors than its frame recorded.
@@ -159,7 +160,7 @@ struct DecisionTableTests {
   /// Verdict F: recovery must never discard a batch that was durable.
   @Test func invalidDurableBatchIsCorrupt() {
     for shape in BreakShape.allCases where shape != .outOfOrder {
-      #expect(breakVerdict(shape, watermark: .atOrBelow) == .corruptBatch)
+      #expect(breakVerdict(shape, durableOrdinal: .atOrBelow) == .corruptBatch)
       #expect(breakVerdict(shape, .proveDurable) == .corruptBatch)
       #expect(breakVerdict(shape, segment: .ended) == .corruptBatch)
     }
@@ -169,7 +170,7 @@ struct DecisionTableTests {
   /// Verdict G: for example, the indexes have a gap or decrease without a truncation.
   @Test func outOfOrderFrameIsCorrupt() {
     for later in LaterFrames.allCases { #expect(breakVerdict(.outOfOrder, later) == .corruptOrder) }
-    #expect(breakVerdict(.outOfOrder, watermark: .atOrBelow) == .corruptOrder)
+    #expect(breakVerdict(.outOfOrder, durableOrdinal: .atOrBelow) == .corruptOrder)
     #expect(Verdict.corruptOrder.preventsOpen)
   }
 
@@ -177,7 +178,7 @@ struct DecisionTableTests {
   @Test func dataAfterCleanCloseIsRecoverable() {
     for shape in BreakShape.allCases where shape != .zeros {
       #expect(breakVerdict(shape, shutdown: .clean) == .dataAfterClose)
-      #expect(breakVerdict(shape, watermark: .atOrBelow, shutdown: .clean).preventsOpen)
+      #expect(breakVerdict(shape, durableOrdinal: .atOrBelow, shutdown: .clean).preventsOpen)
     }
   }
 
@@ -443,7 +444,7 @@ struct DecisionPropertyTests {
     }
   }
 
-  @Test func zerosAboveDurableWatermarkAreClean() {
+  @Test func zerosAboveDurableOrdinalAreClean() {
     let zeros = EvidenceCombinations.breaks.filter { $0.shape == .zeros && !$0.isProvenDurable }
     #expect(zeros.count == 2 * 3 * 2)
     for facts in zeros { #expect(facts.verdict == .clean, "\(facts)") }
@@ -452,7 +453,8 @@ struct DecisionPropertyTests {
   @Test func tornAndAmbiguousVerdictsRequireUncleanShutdown() {
     let torn: Set<Verdict> = [.tornBody, .tornFrame, .tornMultiple, .ambiguousTail]
     for facts in EvidenceCombinations.breaks where torn.contains(facts.verdict) {
-      #expect(facts.shutdown == .unclean && facts.segment == .active && facts.watermark == .above)
+      #expect(
+        facts.shutdown == .unclean && facts.segment == .active && facts.durableOrdinal == .above)
       #expect(facts.shape != .zeros && facts.shape != .outOfOrder)
     }
   }
@@ -498,9 +500,9 @@ struct DecisionPropertyTests {
   @Test func proofOfDurabilityNeverLowersSeverity() {
     for facts in EvidenceCombinations.breaks
     where facts.shape != .unreadable && !facts.mayHaveUnreadableProof {
-      var belowWatermark = facts
-      belowWatermark.watermark = .atOrBelow
-      #expect(belowWatermark.verdict.severity >= facts.verdict.severity, "\(facts)")
+      var proven = facts
+      proven.durableOrdinal = .atOrBelow
+      #expect(proven.verdict.severity >= facts.verdict.severity, "\(facts)")
       var provenByLaterFrame = facts
       provenByLaterFrame.later = .proveDurable
       #expect(provenByLaterFrame.verdict.severity >= facts.verdict.severity, "\(facts)")

@@ -202,13 +202,14 @@ extension SegmentBreak {
   /// Returns the verdict for this break. By default, the break is above the durable ordinal of
   /// the active segment.
   func verdict(
-    _ shutdown: BreakFacts.Shutdown = .unclean, watermark: BreakFacts.WatermarkPosition = .above,
+    _ shutdown: BreakFacts.Shutdown = .unclean, durableOrdinal: BreakFacts.OrdinalPosition = .above,
     segment: BreakFacts.SegmentState = .active
   ) -> Verdict {
     Verdict.decide(
       .segmentBreak(
         BreakFacts(
-          shape: shape, later: later, watermark: watermark, segment: segment, shutdown: shutdown)))
+          shape: shape, later: later, durableOrdinal: durableOrdinal, segment: segment,
+          shutdown: shutdown)))
   }
 }
 

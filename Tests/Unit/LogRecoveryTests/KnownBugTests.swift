@@ -495,7 +495,7 @@ struct KnownBugTests {
       let scan = try log.segment.scan()
       #expect(scan.end.ordinal == 1, "\(bytes) bytes")
       #expect(scan.breaks.count == 1)
-      #expect(scan.breaks.first?.verdict(watermark: .atOrBelow) == .corruptBatch)
+      #expect(scan.breaks.first?.verdict(durableOrdinal: .atOrBelow) == .corruptBatch)
     }
   }
 

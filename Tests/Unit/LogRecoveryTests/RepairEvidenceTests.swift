@@ -185,7 +185,7 @@ import Testing
   ///
   /// Entry 3 is valid but not proven durable. If an earlier sync failed, syncing the old file again
   /// could succeed without writing the entry.
-  @Test func repairRewritesEntriesAboveDurableWatermark() throws {
+  @Test func repairRewritesEntriesAboveDurableOrdinal() throws {
     var log = try LogFixture()
     for i in 0..<3 { try log.segment.appendEntry(durable: UInt32(i)) }
     let last = try log.segment.appendEntry(durable: 2)

@@ -427,7 +427,8 @@ struct SegmentScanTests {
     #expect(segmentBreak.verdict() == .corruptOrder, sourceLocation: sourceLocation)
     #expect(segmentBreak.verdict(.clean) == .dataAfterClose, sourceLocation: sourceLocation)
     #expect(
-      segmentBreak.verdict(watermark: .atOrBelow) == .corruptOrder, sourceLocation: sourceLocation)
+      segmentBreak.verdict(durableOrdinal: .atOrBelow) == .corruptOrder,
+      sourceLocation: sourceLocation)
   }
 
   private func makeTwoEntrySegment() throws -> SegmentFixture {
@@ -606,7 +607,8 @@ struct SegmentScanTests {
       let segmentBreak = try #require(scan.breaks.first, "truncated to \(size)")
       shapes.insert(segmentBreak.shape)
       #expect(segmentBreak.verdict() == .ambiguousTail, "truncated to \(size)")
-      #expect(segmentBreak.verdict(watermark: .atOrBelow) == .corruptBatch, "truncated to \(size)")
+      #expect(
+        segmentBreak.verdict(durableOrdinal: .atOrBelow) == .corruptBatch, "truncated to \(size)")
       // A frame with a complete body is valid even if its padding is missing.
       let completeFrames = segment.frames.count { $0.bodyEnd <= size }
       #expect(scan.end.ordinal == UInt32(completeFrames), "truncated to \(size)")

@@ -204,7 +204,7 @@ import Testing
 
   /// Repair fails without modifying any file if the edit number is too close to its limit, because
   /// the repaired log could not be opened.
-  @Test func repairFailsIfEditNumberHasNoHeadroom() throws {
+  @Test func repairFailsIfEditNumberIsNearItsLimit() throws {
     var log = try LogFixture()
     try log.segment.appendBatch([.filler(80)], manifestEdit: Layout.indexMax - 10)
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.corruptManifest])

@@ -128,7 +128,7 @@ import Testing
   }
 
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
-  func logWithMaximumManifestHeadroomReopens() throws {
+  func logWithMaximumManifestPreallocationReopens() throws {
     let fixture = try EngineFixture {
       $0.manifestPreallocationBytes = EngineOptions.manifestPreallocationBytesMax
     }

@@ -30,8 +30,8 @@ package enum Evidence: Hashable, Sendable {
 package struct BreakFacts: Hashable, Sendable {
   /// The broken frame's position relative to the durable ordinal, which is the highest ordinal
   /// known to have been synced.
-  package enum WatermarkPosition: Hashable, Sendable, CaseIterable {
-    /// The broken frame is above the watermark, so only a later frame can prove it was durable.
+  package enum OrdinalPosition: Hashable, Sendable, CaseIterable {
+    /// The broken frame is above that ordinal, so only a later frame can prove it was durable.
     case above
     /// The broken frame is known to have been durable.
     case atOrBelow
@@ -52,7 +52,7 @@ package struct BreakFacts: Hashable, Sendable {
 
   package var shape: BreakShape
   package var later: LaterFrames
-  package var watermark: WatermarkPosition
+  package var durableOrdinal: OrdinalPosition
   package var segment: SegmentState
   package var shutdown: Shutdown
   /// Whether read errors may hide evidence that the broken frame was synced. A later frame header
@@ -60,14 +60,14 @@ package struct BreakFacts: Hashable, Sendable {
   package var mayHaveUnreadableProof: Bool
 
   package init(
-    shape: BreakShape, later: LaterFrames, watermark: WatermarkPosition, segment: SegmentState,
+    shape: BreakShape, later: LaterFrames, durableOrdinal: OrdinalPosition, segment: SegmentState,
     shutdown: Shutdown,
     mayHaveUnreadableProof: Bool = false
   ) {
     self.mayHaveUnreadableProof = mayHaveUnreadableProof
     self.shape = shape
     self.later = later
-    self.watermark = watermark
+    self.durableOrdinal = durableOrdinal
     self.segment = segment
     self.shutdown = shutdown
   }
@@ -220,7 +220,8 @@ extension Verdict {
 
   private static func decide(_ facts: BreakFacts) -> Verdict {
     // Never discard a frame that is known to have been durable, even if it now looks torn.
-    if facts.segment == .ended || facts.watermark == .atOrBelow || facts.later == .proveDurable {
+    let isProvenDurable = facts.durableOrdinal == .atOrBelow || facts.later == .proveDurable
+    if facts.segment == .ended || isProvenDurable {
       return facts.shape == .outOfOrder ? .corruptOrder : .corruptBatch
     }
     switch (facts.shape, facts.later, facts.shutdown) {

@@ -335,7 +335,7 @@ package struct Diagnosis: Sendable {
     guard let scan = segment.scan else { return [] }
     let record = segment.record
     let lastOrdinal = record.end?.ordinal
-    let watermark = max(record.durableThrough, scan.durableOrdinal)
+    let durableThrough = max(record.durableThrough, scan.durableOrdinal)
     var findings: [Finding] = []
     // For the breaks before the discarded tail, use the versions in `retainedScan`. Their lost
     // ranges were computed without the truncations in that tail, which recovery will not apply.
@@ -349,8 +349,8 @@ package struct Diagnosis: Sendable {
       let discardsTail = !Verdict.decide(.segmentBreak(facts)).preventsOpen
       let loss =
         discardsTail
-        ? scan.lossIfDiscarded(at: segmentBreak, durableThrough: watermark)
-        : scan.loss(at: segmentBreak, durableThrough: watermark)
+        ? scan.lossIfDiscarded(at: segmentBreak, durableThrough: durableThrough)
+        : scan.loss(at: segmentBreak, durableThrough: durableThrough)
       findings.append(
         Finding(
           deciding: .segmentBreak(facts), file: record.fileName, offset: segmentBreak.offset,
@@ -360,7 +360,7 @@ package struct Diagnosis: Sendable {
       if segment.isActive, !discardsTail {
         let first = max(record.firstIndex, evidence.manifest?.state.firstIndex ?? 1)
         findings[findings.count - 1].setPossiblyTruncated(
-          segmentBreak.possiblyTruncated(durableThrough: watermark, from: first))
+          segmentBreak.possiblyTruncated(durableThrough: durableThrough, from: first))
       }
       if findings.last?.verdict == .ambiguousTail,
         let restored = scan.restoredIfDiscarded(at: segmentBreak)

@@ -23,10 +23,10 @@ extension RecoveryPlanner {
       throw LogError(.corrupt, "\(evidence.path): the manifest lists no active segment")
     }
     var record = segment.record
-    let watermark = max(record.durableThrough, scan.durableOrdinal)
-    // Store the watermark in the manifest, because the watermark file may lag behind the segment
+    let durableThrough = max(record.durableThrough, scan.durableOrdinal)
+    // Store the durable ordinal in the manifest, because the watermark file may lag behind it
     // and is not updated until the next write. Trailing sync markers need no such protection.
-    let lastChange = scan.frames.prefix(Int(watermark)).lastIndex { $0.kind != .marker }
+    let lastChange = scan.frames.prefix(Int(durableThrough)).lastIndex { $0.kind != .marker }
     record.durableThrough = max(record.durableThrough, lastChange.map { UInt32($0 + 1) } ?? 0)
     // The segment cannot be reused if it ends before the compaction point. A read error also rules
     // out reuse, because the digest is unknown and the file's sectors are unreliable.
@@ -34,30 +34,31 @@ extension RecoveryPlanner {
       scan.breaks.allSatisfy { $0.shape == .zeros } && scan.end.index >= state.previousIndex
       && scan.failure == nil
     if isReusable { state.segments[state.segments.count - 1] = record }
-    if isReusable, watermark >= scan.end.ordinal, scan.fileBytes == record.capacity {
+    if isReusable, durableThrough >= scan.end.ordinal, scan.fileBytes == record.capacity {
       var end = scan.end
       end.termRuns = scan.termRuns
       return ActiveSegment(
         record: record, end: end, durableOrdinal: scan.end.ordinal, batches: scan.batches,
         digest: scan.digest)
     }
-    if isReusable, scan.fileBytes == record.capacity, scan.containsOnlyMarkers(after: watermark),
-      let active = try rewriteMarkers(scan, record, watermark: watermark)
+    if isReusable, scan.fileBytes == record.capacity,
+      scan.containsOnlyMarkers(after: durableThrough),
+      let active = try rewriteMarkers(scan, record, durableThrough: durableThrough)
     {
       return active
     }
     return try copyForward(
-      scan, record, watermark: min(watermark, scan.end.ordinal), using: &generator)
+      scan, record, durableThrough: min(durableThrough, scan.end.ordinal), using: &generator)
   }
 
-  /// Rewrites the sync markers above `watermark` in place to make them durable. Markers contain no
-  /// entries, so a torn rewrite loses nothing.
+  /// Rewrites the sync markers above `durableThrough` in place to make them durable. Markers
+  /// contain no entries, so a torn rewrite loses nothing.
   ///
   /// Returns `nil` if the markers cannot be read.
   private mutating func rewriteMarkers(
-    _ scan: SegmentScan, _ record: SegmentRecord, watermark: UInt32
+    _ scan: SegmentScan, _ record: SegmentRecord, durableThrough: UInt32
   ) throws(LogError) -> ActiveSegment? {
-    let start = scan.end(at: watermark).offset
+    let start = scan.end(at: durableThrough).offset
     let bytes: Bytes
     do {
       bytes = try directory.open(record.fileName, .read).read(scan.end.offset - start, at: start)
@@ -76,18 +77,18 @@ extension RecoveryPlanner {
       digest: scan.digest)
   }
 
-  /// Copies the valid batches above `watermark` to a new active segment. The earlier batches are
+  /// Copies the valid batches above `durableThrough` to a new active segment. The earlier batches are
   /// copied too if their frames total at most `options.fullCopyBytesMax`. The old file is left
   /// unchanged for later inspection.
   ///
   /// If the old segment ends before the compaction point, nothing is copied and all existing
   /// segments are dropped.
   private mutating func copyForward(
-    _ scan: SegmentScan, _ record: SegmentRecord, watermark: UInt32,
+    _ scan: SegmentScan, _ record: SegmentRecord, durableThrough: UInt32,
     using generator: inout some RandomNumberGenerator
   ) throws(LogError) -> ActiveSegment {
-    let durableBytes = scan.end(at: watermark).offset - Layout.segmentHeader
-    let lastKeptOrdinal = durableBytes <= options.fullCopyBytesMax ? 0 : watermark
+    let durableBytes = scan.end(at: durableThrough).offset - Layout.segmentHeader
+    let lastKeptOrdinal = durableBytes <= options.fullCopyBytesMax ? 0 : durableThrough
     let end = scan.end(at: lastKeptOrdinal)
     // If the surviving entries end before the compaction point, start an empty segment at the log's
     // first index.

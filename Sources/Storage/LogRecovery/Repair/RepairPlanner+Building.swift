@@ -74,8 +74,8 @@ extension RepairPlanner {
     if link.hasTrustedRecord, let record = link.record { return record }
     var record = SegmentRecord(
       header: link.header, localSequence: link.sequence, capacity: link.scan?.fileBytes ?? 0)
-    let watermarks = (link.record?.durableThrough ?? 0, link.scan?.durableOrdinal ?? 0)
-    record.durableThrough = min(max(watermarks.0, watermarks.1), link.scan?.end.ordinal ?? 0)
+    let durableOrdinal = max(link.record?.durableThrough ?? 0, link.scan?.durableOrdinal ?? 0)
+    record.durableThrough = min(durableOrdinal, link.scan?.end.ordinal ?? 0)
     return record
   }
 

@@ -75,14 +75,14 @@ struct ChainLink {
   }
 
   /// The highest ordinal known to have been synced.
-  private var watermark: UInt32 {
+  private var durableOrdinal: UInt32 {
     max(record?.durableThrough ?? 0, scan?.durableOrdinal ?? 0, syncedOrdinal)
   }
 
   private func preventsOpen(_ segmentBreak: SegmentBreak, _ shutdown: BreakFacts.Shutdown) -> Bool {
     let facts = BreakFacts(
       shape: segmentBreak.shape, later: segmentBreak.later,
-      watermark: segmentBreak.ordinal <= watermark ? .atOrBelow : .above,
+      durableOrdinal: segmentBreak.ordinal <= durableOrdinal ? .atOrBelow : .above,
       segment: .active, shutdown: shutdown,
       mayHaveUnreadableProof: scan?.mayHaveUnreadableProof(for: segmentBreak) == true)
     return Verdict.decide(.segmentBreak(facts)).preventsOpen
@@ -110,7 +110,7 @@ struct ChainLink {
     // A segment is synced before its successor is created, unless an interrupted repair created the
     // successor.
     if let next, next.header.purpose != .rebuilt { return true }
-    return scan.end(before: last + 1).ordinal <= max(watermark, scan.highestDurableOrdinal)
+    return scan.end(before: last + 1).ordinal <= max(durableOrdinal, scan.highestDurableOrdinal)
   }
 
   /// Returns whether this can be the active segment, either as it is or after normal recovery.
@@ -150,7 +150,7 @@ struct ChainLink {
       hasTrustedRecord
       ? Array(scan.breaks.prefix { preventsOpen($0, shutdown) })
       : scan.breaks.filter { $0.shape != .zeros || preventsOpen($0, shutdown) }
-    return lossyBreaks.contains { scan.loss(at: $0, durableThrough: watermark).isOpenEnded }
+    return lossyBreaks.contains { scan.loss(at: $0, durableThrough: durableOrdinal).isOpenEnded }
   }
 
   /// Throws if a read error affects entries that `accepted` does not cover, because those entries
@@ -160,7 +160,7 @@ struct ChainLink {
   func requireNoReadErrors(path: String, unless accepted: [Loss]) throws(LogError) {
     for segmentBreak in scan?.breaks ?? [] where segmentBreak.shape != .zeros {
       guard let scan, let sector = scan.firstUnreadableRange(at: segmentBreak) else { continue }
-      let loss = scan.loss(at: segmentBreak, durableThrough: watermark)
+      let loss = scan.loss(at: segmentBreak, durableThrough: durableOrdinal)
       if loss.isEmpty || accepted.cover([loss]) { continue }
       throw RepairPlan.readError(
         sector, of: fileName, path: path, loss.description, loss: loss)

@@ -41,10 +41,10 @@ extension SegmentEvidence {
 extension SegmentEvidence {
   /// Returns the decision table's inputs for a break in this segment.
   func facts(of segmentBreak: SegmentBreak, _ shutdown: BreakFacts.Shutdown) -> BreakFacts {
-    let watermark = max(record.durableThrough, scan?.durableOrdinal ?? 0)
+    let durableOrdinal = max(record.durableThrough, scan?.durableOrdinal ?? 0)
     return BreakFacts(
       shape: segmentBreak.shape, later: segmentBreak.later,
-      watermark: segmentBreak.ordinal <= watermark ? .atOrBelow : .above,
+      durableOrdinal: segmentBreak.ordinal <= durableOrdinal ? .atOrBelow : .above,
       segment: isActive ? .active : .ended, shutdown: shutdown,
       mayHaveUnreadableProof: scan?.mayHaveUnreadableProof(for: segmentBreak) == true)
   }

@@ -62,20 +62,20 @@ package struct SegmentBreak: Hashable, Sendable {
   package var detail: String
 
   /// Returns the last index lost at this break. Returns `nil` if that index is unknown, or if
-  /// further frames may be missing and no valid frame follows them. `watermark` is the segment's
-  /// durable ordinal.
-  func lastIndex(durableThrough watermark: UInt32) -> LogIndex? {
-    isMissingLaterFrames(durableThrough: watermark) ? nil : lastIndex
+  /// further frames may be missing and no valid frame follows them. `durableThrough` is the
+  /// segment's durable ordinal.
+  func lastIndex(durableThrough: UInt32) -> LogIndex? {
+    isMissingLaterFrames(durableThrough: durableThrough) ? nil : lastIndex
   }
 
   /// Returns the readable entries before this break that a lost frame may have truncated. The range
   /// starts no earlier than `first`.
-  func possiblyTruncated(durableThrough watermark: UInt32, from first: LogIndex) -> ClosedRange<
+  func possiblyTruncated(durableThrough: UInt32, from first: LogIndex) -> ClosedRange<
     LogIndex
   >? {
     guard
       let lower = possiblyTruncatedFrom
-        ?? (isMissingLaterFrames(durableThrough: watermark) ? first : nil),
+        ?? (isMissingLaterFrames(durableThrough: durableThrough) ? first : nil),
       max(lower, first) < firstIndex
     else { return nil }
     return max(lower, first)...firstIndex - 1
@@ -83,8 +83,8 @@ package struct SegmentBreak: Hashable, Sendable {
 
   /// Returns whether frames after the broken frame may be missing too, with no valid frame after
   /// them to bound the loss.
-  private func isMissingLaterFrames(durableThrough watermark: UInt32) -> Bool {
-    resumesAt == nil && (shape == .fileTruncated || ordinal < watermark)
+  private func isMissingLaterFrames(durableThrough: UInt32) -> Bool {
+    resumesAt == nil && (shape == .fileTruncated || ordinal < durableThrough)
   }
 }
 
@@ -259,21 +259,21 @@ package struct SegmentScan: Sendable {
   }
 
   /// Returns the entries lost at a break. The loss is open-ended if unreadable frames may follow.
-  func loss(at segmentBreak: SegmentBreak, durableThrough watermark: UInt32) -> Loss {
+  func loss(at segmentBreak: SegmentBreak, durableThrough: UInt32) -> Loss {
     let mayHideMore =
       segmentBreak.resumesAt == nil
       && mayHaveUnreadableFrame(from: segmentBreak.offset + Layout.page)
     return Loss(
       first: segmentBreak.firstIndex,
-      last: mayHideMore ? nil : segmentBreak.lastIndex(durableThrough: watermark))
+      last: mayHideMore ? nil : segmentBreak.lastIndex(durableThrough: durableThrough))
   }
 
   /// Returns the entries lost by discarding the rest of the segment, starting at a break.
-  func lossIfDiscarded(at segmentBreak: SegmentBreak, durableThrough watermark: UInt32) -> Loss {
+  func lossIfDiscarded(at segmentBreak: SegmentBreak, durableThrough: UInt32) -> Loss {
     let laterBreaks = breaks.filter { $0.offset > segmentBreak.offset && $0.shape != .zeros }
     var last = batchesAfterBreak.last { $0.offset > segmentBreak.offset }?.lastIndex ?? 0
     for current in [segmentBreak] + laterBreaks {
-      guard let end = loss(at: current, durableThrough: watermark).last else {
+      guard let end = loss(at: current, durableThrough: durableThrough).last else {
         return Loss(first: segmentBreak.firstIndex)
       }
       last = max(last, end)

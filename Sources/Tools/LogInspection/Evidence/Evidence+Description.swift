@@ -74,7 +74,7 @@ extension BreakFacts {
     [
       EvidenceField("shape", shape, shape.explanation),
       EvidenceField("later", later, later.explanation),
-      EvidenceField("watermark", watermark, watermark.explanation),
+      EvidenceField("watermark", durableOrdinal, durableOrdinal.explanation),
       EvidenceField("segment", segment, segment.explanation),
       EvidenceField("shutdown", shutdown, shutdown.explanation),
     ]
@@ -109,7 +109,7 @@ extension LaterFrames {
   }
 }
 
-extension BreakFacts.WatermarkPosition {
+extension BreakFacts.OrdinalPosition {
   fileprivate var explanation: String {
     switch self {
     case .above:
