@@ -37,7 +37,7 @@ def test_ls_and_dump_locate_files_and_batches(intact):
     assert intact.last_batch["firstIndex"] > 1
 
 
-def test_empty_segment_is_not_listed_as_compacted(log_with_empty_segment):
+def test_empty_segment_is_not_listed_as_trimmed(log_with_empty_segment):
     listing = quiet(walinspect("ls", "--json", log_with_empty_segment))
     assert select(listing, state="sealed", firstIndex=1, lastIndex=0)
     assert "compacted" not in listing.stdout

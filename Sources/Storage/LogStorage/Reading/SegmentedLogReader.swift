@@ -10,7 +10,7 @@ import Synchronization
 /// - Only written entries are returned.
 /// - Each result reflects one state of the log, even if the log is truncated during the read.
 /// - A file that compaction deletes during a read is either read successfully or reported as
-///   compacted, never as corrupt.
+///   trimmed, never as corrupt.
 final class SegmentedLogReader: Sendable {
   private let driver: LogDriver
   private let indexes = BatchIndexCache()
@@ -131,7 +131,7 @@ final class SegmentedLogReader: Sendable {
       let (first, last) = (state.engine.firstIndex, state.engine.writtenIndex)
       guard index >= first else {
         throw LogError(
-          trimmed: "entry \(index) was compacted; the log begins at \(first)", firstIndex: first)
+          trimmed: "entry \(index) was trimmed; the log begins at \(first)", firstIndex: first)
       }
       guard let request = state.engine.readRequest(from: index, through: range.upperBound) else {
         throw LogError(.outOfRange, "entry \(index) does not exist; the log ends at \(last)")

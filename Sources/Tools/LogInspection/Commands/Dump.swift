@@ -12,8 +12,8 @@ struct Dump: InspectCommand {
   static let configuration = CommandConfiguration(
     abstract: "Prints every frame and entry in the segment files.",
     discussion: """
-      The output includes compacted and truncated entries that are still on disk. They are labeled \
-      "compacted" or "not in the log". Redis commands and configuration entries are decoded.
+      The output includes trimmed and truncated entries that are still on disk. They are labeled \
+      "trimmed" or "not in the log". Redis commands and configuration entries are decoded.
       """)
 
   @OptionGroup var options: CommonOptions
@@ -278,7 +278,7 @@ private struct SegmentPrinter {
     guard let location, index >= location.firstIndex, index <= location.lastIndex,
       index <= segment.record.end?.index ?? .max
     else { return .dropped }
-    return index < inspection.firstIndex ? .compacted : .live
+    return index < inspection.firstIndex ? .trimmed : .live
   }
 }
 
@@ -332,14 +332,16 @@ private struct EntryPrinter {
   }
 }
 
-/// Whether a stored entry is still part of the log.
+/// Whether a stored entry is still part of the log. The raw value appears in JSON.
 private enum EntryStatus: String {
-  case live, compacted, dropped, corrupt
+  case live
+  case trimmed = "compacted"
+  case dropped, corrupt
 
   var label: String {
     switch self {
     case .live: "in the log"
-    case .compacted: "compacted"
+    case .trimmed: "trimmed"
     case .dropped: "not in the log"
     case .corrupt: "corrupt"
     }

@@ -30,7 +30,7 @@ struct Follow: InspectCommand {
     if let from, from < view.firstIndex {
       throw CommandFailure(
         .noLog,
-        "\(options.path): entry \(from) was compacted; the first index is \(view.firstIndex)")
+        "\(options.path): entry \(from) was trimmed; the first index is \(view.firstIndex)")
     }
     for finding in inspection.findings where finding.severity >= .corrupt {
       Output.printDiagnostic(

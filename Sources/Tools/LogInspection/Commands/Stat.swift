@@ -219,10 +219,10 @@ private struct LogSummary {
     guard entryCount > 0 else {
       return "none (next index \(max(lastIndex, firstIndex - 1) + 1))" + sourceSuffix
     }
-    let isCompacted = firstIndex > 1 && !inspection.isDetached && !isReconstructed
-    let compaction = isCompacted ? ", prefix compacted" : ""
+    let isTrimmed = firstIndex > 1 && !inspection.isDetached && !isReconstructed
+    let note = isTrimmed ? ", prefix trimmed" : ""
     return TextFormat.indices(firstIndex, lastIndex)
-      + " (\(TextFormat.count(entryCount, "entry", "entries"))\(compaction))"
+      + " (\(TextFormat.count(entryCount, "entry", "entries"))\(note))"
       + sourceSuffix + damageSuffix
   }
 

@@ -138,7 +138,7 @@ private struct ExtentMapBuilder {
   private mutating func addEntries(
     _ segment: SegmentEvidence, _ batches: [BatchLocation]?, first: LogIndex
   ) {
-    func kind(_ index: LogIndex) -> ExtentKind { index < first ? .compacted : .live }
+    func kind(_ index: LogIndex) -> ExtentKind { index < first ? .trimmed : .live }
     if let batches, let firstBatch = batches.first {
       boundaries.append(Boundary(offset: 0, kind: kind(firstBatch.firstIndex)))
       for (i, batch) in batches.enumerated() {

@@ -1,11 +1,11 @@
 import RaftLogToolSupport
 
-/// The classification of a byte range in a segment file.
+/// The classification of a byte range in a segment file. The raw value appears in JSON.
 enum ExtentKind: String, CaseIterable, Sendable {
   /// Log entries and their metadata.
   case live
   /// Entries below the log's first index.
-  case compacted
+  case trimmed = "compacted"
   /// A tail that recovery or repair has discarded, or that the next recovery will discard. The
   /// bytes stay in the file for diagnosis.
   case cut
@@ -27,7 +27,7 @@ enum ExtentKind: String, CaseIterable, Sendable {
   func glyph(hasUnicode: Bool) -> Character {
     switch self {
     case .live: hasUnicode ? "█" : "#"
-    case .compacted: hasUnicode ? "░" : "-"
+    case .trimmed: hasUnicode ? "░" : "-"
     case .cut: hasUnicode ? "▒" : "~"
     case .free: hasUnicode ? "·" : "."
     case .corrupt: "X"
@@ -39,7 +39,7 @@ enum ExtentKind: String, CaseIterable, Sendable {
   var tone: TextStyle {
     switch self {
     case .live: .good
-    case .compacted, .free: .faint
+    case .trimmed, .free: .faint
     case .cut: .warning
     case .corrupt, .unreadable, .missing: .bad
     }
@@ -133,7 +133,7 @@ extension Terminal {
   func legend(_ kinds: some Sequence<ExtentKind>) -> String {
     let shown = Set(kinds)
     return ExtentKind.allCases.filter(shown.contains)
-      .map { bar([$0]) + " " + $0.rawValue }
+      .map { bar([$0]) + " \($0)" }
       .joined(separator: "   ")
   }
 }
