@@ -14,13 +14,13 @@ struct SegmentRole {
     case sealed
   }
 
-  enum Watermark {
+  enum DurableOrdinal {
     case none, lastValidFrame, pastLastValidFrame
   }
 
   var state: State
   /// The last frame that the manifest records as durable.
-  var watermark: Watermark
+  var durableOrdinal: DurableOrdinal
   /// Whether the file is one page shorter than its recorded capacity.
   var isShort: Bool
 
@@ -32,7 +32,7 @@ struct SegmentRole {
       case 2: .ended
       default: .sealed
       }
-    watermark =
+    durableOrdinal =
       switch byte >> 2 & 3 {
       case 0, 1: .none
       case 2: .lastValidFrame
@@ -45,7 +45,7 @@ struct SegmentRole {
   func record(_ scan: SegmentScan, footer: SegmentFooter?) -> SegmentRecord {
     var record = SegmentRecord(
       header: scan.header, capacity: scan.fileBytes + (isShort ? Layout.page : 0))
-    switch watermark {
+    switch durableOrdinal {
     case .none: break
     case .lastValidFrame: record.durableThrough = scan.end.ordinal
     case .pastLastValidFrame: record.durableThrough = scan.end.ordinal + 1
