@@ -32,10 +32,8 @@ let system = Dependency.product(name: "SystemPackage", package: "swift-system")
 let tracing = Dependency.product(name: "Tracing", package: "swift-distributed-tracing")
 let inMemoryTracing = Dependency.product(
   name: "InMemoryTracing", package: "swift-distributed-tracing")
-let tls = Dependency.product(
-  name: "NIOSSL", package: "swift-nio-ssl", condition: .when(traits: ["TLS"]))
-func nioForTLS(_ name: String) -> Dependency {
-  .product(name: name, package: "swift-nio", condition: .when(traits: ["TLS"]))
+func forTLS(_ name: String, in package: String) -> Dependency {
+  .product(name: name, package: package, condition: .when(traits: ["TLS"]))
 }
 func forS3(_ name: String, in package: String) -> Dependency {
   .product(name: name, package: package, condition: .when(traits: ["S3"]))
@@ -45,7 +43,7 @@ func collections(_ name: String) -> Dependency {
 }
 func nio(_ name: String) -> Dependency { .product(name: name, package: "swift-nio") }
 
-// A target is named after its folder. It may also import the dependencies of its dependencies.
+// A target is named after its folder, and lists exactly the modules that it imports.
 func name(_ path: String) -> String { String(path.split(separator: "/").last!) }
 func cModule(_ path: String) -> Target {
   .target(name: name(path), path: path, cSettings: cSettings)
@@ -57,10 +55,10 @@ func program(_ path: String, _ uses: Dependency...) -> Target {
   .executableTarget(
     name: name(path), dependencies: uses, path: path, swiftSettings: settings)
 }
-func tests(_ module: String, _ uses: Dependency..., exclude: [String] = []) -> Target {
+func tests(_ name: String, _ uses: Dependency..., exclude: [String] = []) -> Target {
   .testTarget(
-    name: "\(module)Tests", dependencies: [.target(name: module), "TestSupport"] + uses,
-    path: "Tests/Unit/\(module)Tests", exclude: exclude, swiftSettings: testSettings)
+    name: name, dependencies: uses, path: "Tests/Unit/\(name)", exclude: exclude,
+    swiftSettings: testSettings)
 }
 
 let package = Package(
@@ -101,102 +99,196 @@ let package = Package(
     cModule("Sources/Storage/CLogCRC32C"),
     cModule("Sources/Storage/CLogPOSIX"),
     module("Sources/Storage/LogBuffers", "CLogCRC32C"),
-    module("Sources/Storage/LogFormat", "LogBuffers", "CLogLZ4"),
-    module("Sources/Storage/LogIO", "LogBuffers", "CLogPOSIX", system),
-    module("Sources/Storage/LogRecovery", "LogFormat", "LogIO"),
+    module("Sources/Storage/LogFormat", "CLogLZ4", "LogBuffers"),
+    module("Sources/Storage/LogIO", "CLogPOSIX", "LogBuffers", system),
+    module("Sources/Storage/LogRecovery", "LogBuffers", "LogFormat", "LogIO"),
     module(
-      "Sources/Storage/LogStorage", "LogRecovery", collections("DequeModule"), logging, lifecycle),
+      "Sources/Storage/LogStorage", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
+      collections("DequeModule"), logging, lifecycle, system),
     module(
-      "Sources/Storage/LogArchive", "LogStorage", forS3("AsyncHTTPClient", in: "async-http-client"),
-      forS3("Crypto", in: "swift-crypto")),
+      "Sources/Storage/LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
+      forS3("AsyncHTTPClient", in: "async-http-client"), forS3("Crypto", in: "swift-crypto"),
+      forS3("NIOCore", in: "swift-nio"), forS3("NIOHTTP1", in: "swift-nio"),
+      forS3("NIOPosix", in: "swift-nio"), forS3("NIOSSL", in: "swift-nio-ssl")),
 
     module("Sources/Consensus/Raft", "LogFormat", collections("DequeModule")),
-    module("Sources/Consensus/RaftNode", "Raft", "LogStorage"),
-    module("Sources/Consensus/RaftRuntime", "RaftNode", "LogArchive", metrics),
     module(
-      "Sources/Consensus/RaftTransport", "RaftRuntime", nio("NIOCore"), nio("NIOPosix"), tls,
-      nioForTLS("NIOTLS"), nioForTLS("NIOEmbedded")),
-    module("Sources/Consensus/RaftLog", "RaftRuntime", "RaftTransport", tracing),
+      "Sources/Consensus/RaftNode", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
+      "Raft", collections("DequeModule")),
+    module(
+      "Sources/Consensus/RaftRuntime", "LogArchive", "LogBuffers", "LogFormat", "LogIO",
+      "LogRecovery", "LogStorage", "Raft", "RaftNode", metrics, collections("DequeModule"), logging),
+    module(
+      "Sources/Consensus/RaftTransport", "LogBuffers", "LogFormat", "LogIO", "LogStorage", "Raft",
+      "RaftNode", "RaftRuntime", metrics, logging, nio("NIOCore"),
+      forTLS("NIOEmbedded", in: "swift-nio"), nio("NIOPosix"),
+      forTLS("NIOSSL", in: "swift-nio-ssl"), forTLS("NIOTLS", in: "swift-nio"), system),
+    module(
+      "Sources/Consensus/RaftLog", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
+      "LogStorage", "Raft", "RaftNode", "RaftRuntime", "RaftTransport", metrics, logging,
+      nio("NIOCore"), lifecycle, tracing),
 
     module("Sources/Server/RESPCodec", "LogBuffers"),
     module(
-      "Sources/Server/RESPKeyspace", "RESPCodec", "LogFormat", collections("DequeModule"),
-      collections("HashTreeCollections")),
-    module("Sources/Server/RESPServer", "RESPKeyspace", "RaftLog"),
-
-    module("Sources/Testing/SimulatedIO", "LogFormat", "LogIO", collections("HeapModule")),
-    module("Sources/Testing/RaftLogTesting", "RaftLog", "SimulatedIO"),
-    module("Sources/Tools/RaftLogToolSupport", "LogRecovery", arguments),
-
-    cModule("Tests/Benchmarks/CLogProbe"),
-    module("Sources/Tools/RaftClusterTools", "RaftLogToolSupport", "RaftTransport", "RESPCodec"),
-    module("Sources/Tools/LogInspection", "RaftLogToolSupport", "RaftRuntime", "RESPKeyspace"),
-    module("Tests/Simulation/RaftSimulation", "RaftNode", "SimulatedIO", "LogInspection"),
+      "Sources/Server/RESPKeyspace", "LogBuffers", "LogFormat", "RESPCodec",
+      collections("DequeModule"), collections("HashTreeCollections")),
     module(
-      "Tests/Simulation/RuntimeSimulation", "RaftSimulation", "RaftLogTesting", "RESPServer",
-      nio("NIOEmbedded")),
+      "Sources/Server/RESPServer", "LogBuffers", "LogFormat", "RESPCodec", "RESPKeyspace", "Raft",
+      "RaftLog", "RaftNode", "RaftTransport", metrics, collections("DequeModule"), logging,
+      nio("NIOCore"), nio("NIOPosix"), lifecycle),
+
+    module(
+      "Sources/Testing/SimulatedIO", "LogBuffers", "LogFormat", "LogIO", collections("HeapModule"),
+      system),
+    module(
+      "Sources/Testing/RaftLogTesting", "LogArchive", "LogBuffers", "LogFormat", "LogStorage",
+      "Raft", "RaftLog", "RaftNode", "SimulatedIO", logging),
+
+    module(
+      "Sources/Tools/RaftLogToolSupport", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
+      arguments, system),
+    module(
+      "Sources/Tools/RaftClusterTools", "LogBuffers", "RESPCodec", "RaftLogToolSupport",
+      "RaftRuntime", "RaftTransport", collections("DequeModule"), nio("NIOCore"), nio("NIOPosix"),
+      system),
+    module(
+      "Sources/Tools/LogInspection", "LogArchive", "LogBuffers", "LogFormat", "LogIO",
+      "LogRecovery", "LogStorage", "RESPKeyspace", "Raft", "RaftLogToolSupport", "RaftNode",
+      "RaftRuntime", arguments, system),
     program("Sources/Tools/walinspect", "LogInspection"),
-    program("Tests/Simulation/raftlog-sim", "RuntimeSimulation", "RaftClusterTools"),
     program(
-      "Sources/Tools/RaftLogCLI", "RESPServer", "RaftClusterTools", "LogInspection", configuration,
-      nio("NIOHTTP1")),
+      "Sources/Tools/RaftLogCLI", "CLogPOSIX", "LogArchive", "LogBuffers", "LogFormat", "LogIO",
+      "LogInspection", "LogRecovery", "LogStorage", "RESPCodec", "RESPKeyspace", "RESPServer",
+      "Raft", "RaftClusterTools", "RaftLog", "RaftLogToolSupport", "RaftNode", "RaftTransport",
+      arguments, configuration, metrics, logging, nio("NIOCore"), nio("NIOHTTP1"), nio("NIOPosix"),
+      system),
+
+    module(
+      "Tests/Simulation/RaftSimulation", "CLogPOSIX", "LogBuffers", "LogFormat", "LogIO",
+      "LogInspection", "LogRecovery", "LogStorage", "Raft", "RaftLogToolSupport", "RaftNode",
+      "SimulatedIO", arguments, system),
+    module(
+      "Tests/Simulation/RuntimeSimulation", "LogArchive", "LogBuffers", "LogFormat", "LogRecovery",
+      "LogStorage", "RESPCodec", "RESPKeyspace", "RESPServer", "Raft", "RaftLog", "RaftLogTesting",
+      "RaftNode", "RaftSimulation", "SimulatedIO", logging, nio("NIOCore"), nio("NIOEmbedded")),
     program(
-      "Tests/Benchmarks/logbench", "RESPServer", "RaftClusterTools", "RaftLogTesting",
-      "CLogProbe", nio("NIOEmbedded")),
+      "Tests/Simulation/raftlog-sim", "CLogPOSIX", "LogBuffers", "LogFormat", "LogIO", "RESPCodec",
+      "Raft", "RaftClusterTools", "RaftLog", "RaftLogToolSupport", "RaftSimulation",
+      "RaftTransport", "RuntimeSimulation", "SimulatedIO", arguments, nio("NIOCore"), system),
 
     .target(
-      name: "TestSupport", dependencies: ["LogIO"], path: "Tests/Unit/TestSupport",
+      name: "TestSupport", dependencies: ["LogBuffers", "LogIO"], path: "Tests/Unit/TestSupport",
       swiftSettings: testSettings),
-    tests("LogBuffers"),
-    tests("LogFormat"),
-    tests("LogIO"),
-    tests("LogRecovery", "RaftSimulation"),
-    tests("LogStorage", "RaftSimulation", inMemoryLogging, exclude: ["Golden"]),
-    tests("Raft", "RaftSimulation", exclude: ["README.md", "Scenarios"]),
-    tests("RaftNode", "RaftSimulation"),
-    tests("RaftRuntime", "SimulatedIO"),
-    tests("RaftTransport", "RaftLog", "RaftClusterTools", nio("NIOEmbedded"), inMemoryLogging),
-    tests("RaftLog", "RaftLogTesting", "RaftClusterTools", inMemoryTracing),
-    tests("RESPCodec"),
-    tests("RESPKeyspace"),
-    tests("RESPServer", "RaftLogTesting", "RaftClusterTools", nio("NIOEmbedded")),
-    tests("RaftLogTesting"),
-    tests("RaftSimulation"),
-    tests("RuntimeSimulation", "RaftLogToolSupport"),
-    tests("RaftLogToolSupport"),
+    tests("LogBuffersTests", "CLogCRC32C", "LogBuffers", "TestSupport"),
+    tests("LogFormatTests", "LogBuffers", "LogFormat", "TestSupport"),
+    tests("LogIOTests", "LogBuffers", "LogIO", "TestSupport", system),
+    tests(
+      "LogRecoveryTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
+      "SimulatedIO", "TestSupport", system),
+    tests(
+      "LogStorageTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
+      "SimulatedIO", "TestSupport", inMemoryLogging, logging, lifecycle, system, exclude: ["Golden"]
+    ),
+    tests(
+      "RaftTests", "LogFormat", "Raft", "RaftSimulation", "TestSupport", system,
+      exclude: ["README.md", "Scenarios"]),
+    tests(
+      "RaftNodeTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage", "Raft",
+      "RaftNode", "RaftSimulation", "SimulatedIO", "TestSupport", system),
+    tests(
+      "RaftRuntimeTests", "LogBuffers", "LogFormat", "LogIO", "LogStorage", "Raft", "RaftNode",
+      "RaftRuntime", "SimulatedIO", metrics),
+    tests(
+      "RaftTransportTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage", "Raft",
+      "RaftClusterTools", "RaftLog", "RaftNode", "RaftRuntime", "RaftTransport", "TestSupport",
+      inMemoryLogging, logging, nio("NIOCore"), nio("NIOEmbedded"), nio("NIOPosix"), lifecycle),
+    tests(
+      "RaftLogTests", "LogArchive", "LogBuffers", "LogIO", "LogStorage", "RaftClusterTools",
+      "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO", "TestSupport", metrics,
+      inMemoryTracing, logging, nio("NIOCore"), nio("NIOPosix"), lifecycle, tracing),
+    tests("RESPCodecTests", "LogBuffers", "RESPCodec"),
+    tests(
+      "RESPKeyspaceTests", "LogBuffers", "LogFormat", "RESPCodec", "RESPKeyspace", "TestSupport"),
+    tests(
+      "RESPServerTests", "LogBuffers", "LogFormat", "LogIO", "LogStorage", "RESPKeyspace",
+      "RESPServer", "Raft", "RaftClusterTools", "RaftLog", "RaftLogTesting", "RaftNode",
+      "RaftTransport", "SimulatedIO", "TestSupport", logging, nio("NIOCore"), nio("NIOEmbedded"),
+      nio("NIOPosix"), system),
+    tests(
+      "RaftLogTestingTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogStorage", "Raft",
+      "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO"),
+    tests(
+      "RaftSimulationTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
+      "RaftSimulation", "SimulatedIO", "TestSupport", arguments),
+    tests("RuntimeSimulationTests", "RaftLogToolSupport", "RaftSimulation", "RuntimeSimulation"),
+    tests("RaftLogToolSupportTests", "LogBuffers", "LogFormat", "RaftLogToolSupport"),
   ]
 )
+
+// Tests/build.sh leaves out what a command does not need.
+let omitted = Context.environment["RAFTLOG_OMIT"]
+if omitted != "benchmarks" {
+  package.targets += [
+    cModule("Tests/Benchmarks/CLogProbe"),
+    program(
+      "Tests/Benchmarks/logbench", "CLogPOSIX", "CLogProbe", "LogBuffers", "LogFormat", "LogIO",
+      "LogRecovery", "LogStorage", "RESPCodec", "RESPServer", "Raft", "RaftClusterTools", "RaftLog",
+      "RaftLogTesting", "RaftLogToolSupport", "RaftTransport", arguments, logging, nio("NIOCore"),
+      nio("NIOEmbedded"), nio("NIOPosix"), system),
+  ]
+}
+
+// A trait is a compiler flag of every module, so switching it recompiles the whole package. Omitting
+// TLS here affects only the transport, and lets the demo share the other modules with the tests.
+let transport = package.targets.first { $0.name == "RaftTransport" }!
+if omitted == "TLS" {
+  transport.dependencies.removeAll {
+    if case .productItem(_, _, _, let condition) = $0 { condition != nil } else { false }
+  }
+} else {
+  transport.swiftSettings = settings + [.define("HAS_TLS", .when(traits: ["TLS"]))]
+}
 
 // The fuzzers link only with libFuzzer, which provides `main`. Fuzz/run.sh enables them.
 if Context.environment["RAFTLOG_FUZZ"] == "1" {
   func fuzzer(_ name: String, _ uses: Dependency...) -> Target {
     .executableTarget(
-      name: name, dependencies: ["FuzzSupport"] + uses, path: "Fuzz/Sources/\(name)",
+      name: name, dependencies: uses, path: "Fuzz/Sources/\(name)",
       swiftSettings: settings + [.unsafeFlags(["-parse-as-library"])])
   }
   package.targets += [
     .systemLibrary(name: "CLibFuzzer", path: "Fuzz/Sources/CLibFuzzer"),
-    .target(
-      name: "FuzzSupport", dependencies: ["CLibFuzzer", "RaftSimulation"],
-      path: "Fuzz/Sources/FuzzSupport", swiftSettings: settings),
-    fuzzer("FuzzBatch"), fuzzer("FuzzSegment"), fuzzer("FuzzManifest"), fuzzer("FuzzVote"),
-    fuzzer("FuzzDirectory"), fuzzer("FuzzLog"), fuzzer("FuzzStep"), fuzzer("FuzzMessage"),
-    fuzzer("FuzzInspect", "LogInspection"), fuzzer("FuzzCommands", "RESPKeyspace"),
+    module(
+      "Fuzz/Sources/FuzzSupport", "CLibFuzzer", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
+      "LogStorage", "RaftSimulation", "SimulatedIO"),
+    fuzzer("FuzzBatch", "FuzzSupport", "LogBuffers", "LogFormat"),
+    fuzzer(
+      "FuzzSegment", "FuzzSupport", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
+      "SimulatedIO"),
+    fuzzer("FuzzManifest", "FuzzSupport", "LogBuffers", "LogFormat", "LogRecovery", "SimulatedIO"),
+    fuzzer(
+      "FuzzVote", "FuzzSupport", "LogBuffers", "LogFormat", "LogRecovery", "LogStorage",
+      "SimulatedIO"),
+    fuzzer("FuzzDirectory", "FuzzSupport", "LogFormat", "LogRecovery", "SimulatedIO"),
+    fuzzer(
+      "FuzzLog", "FuzzSupport", "LogBuffers", "LogFormat", "LogRecovery", "LogStorage",
+      "RaftSimulation", "SimulatedIO"),
+    fuzzer("FuzzStep", "FuzzSupport", "LogFormat", "Raft", "RaftSimulation"),
+    fuzzer("FuzzMessage", "FuzzSupport", "LogBuffers", "LogFormat", "Raft", "RaftNode"),
+    fuzzer(
+      "FuzzInspect", "FuzzSupport", "LogBuffers", "LogFormat", "LogIO", "LogInspection",
+      "SimulatedIO"),
+    fuzzer("FuzzCommands", "FuzzSupport", "LogBuffers", "LogFormat", "RESPCodec", "RESPKeyspace"),
   ]
 }
 
-// SwiftPM rebuilds a module only if one of its direct dependencies changes. After a change to the
-// layout of a type, an incremental build would link stale code and crash. Make every indirect
-// dependency on a target of this package a direct one. Targets are listed after their dependencies.
+// A workaround: SwiftPM rebuilds a module only if one of its direct dependencies changes. After a
+// change to the layout of a type, an incremental build would link stale code and crash. Make every
+// indirect dependency on a target of this package a direct one. Targets follow their dependencies.
 var localDependencies: [String: Set<String>] = [:]
 for target in package.targets {
   var direct: Set<String> = []
-  for dependency in target.dependencies {
-    switch dependency {
-    case .byNameItem(let name, _), .targetItem(let name, _): direct.insert(name)
-    default: break
-    }
-  }
+  for case .byNameItem(let name, _) in target.dependencies { direct.insert(name) }
   let all = direct.union(direct.flatMap { localDependencies[$0] ?? [] })
   target.dependencies += all.subtracting(direct).sorted().map { .target(name: $0) }
   localDependencies[target.name] = all

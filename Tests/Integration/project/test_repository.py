@@ -3,6 +3,7 @@
 import collections
 import json
 import os
+import re
 import sys
 import unicodedata
 
@@ -39,6 +40,28 @@ def test_build_outputs_differ_by_more_than_case():
     assert "RaftLog" in modules and "raftlog" in programs
     assert not case_collisions(modules)
     assert not case_collisions(programs)
+
+
+def test_manifest_lists_exactly_the_imports_of_each_target():
+    """Reads the manifest as text, because evaluating it adds the indirect dependencies."""
+    manifest = (REPOSITORY / "Package.swift").read_text("utf-8")
+    aliases = dict(re.findall(r'let (\w+) = Dependency\.product\(\s*name: "(\w+)"', manifest))
+    call = r'(?:module|program|tests|fuzzer)\(\s*"(?:[^"]*/)?([^"]+)"((?:[^()]|\([^()]*\))*)\)'
+    targets = dict(re.findall(call, manifest))
+    targets.update(re.findall(r'name: "(\w+)", dependencies: \[(.*?)\]', manifest))
+    parents = ("Sources/*", "Tests/Unit", "Tests/Simulation", "Tests/Benchmarks", "Fuzz/Sources")
+    folders = [path for parent in parents for path in REPOSITORY.glob(f"{parent}/*")]
+    sources = {f.name: files for f in folders if (files := list(f.rglob("*.swift")))}
+    assert targets.keys() == sources.keys()
+    toolchain = {"Darwin", "Dispatch", "Foundation", "FoundationEssentials", "Glibc", "MachO"}
+    toolchain |= {"Musl", "Synchronization", "Testing"}
+    for name, arguments in targets.items():
+        arguments = re.sub(r'exclude: \[.*?\]|in: "[^"]*"', "", arguments)
+        declared = set(re.findall(r'"(\w+)"', arguments))
+        declared |= {aliases[word] for word in re.findall(r"\w+", arguments) if word in aliases}
+        text = "\n".join(path.read_text("utf-8") for path in sources[name])
+        imported = set(re.findall(r"(?m)^ *(?:[@\w]+ )*import (?:[a-z]+ )?(\w+)", text))
+        assert declared == imported - toolchain, name
 
 
 def test_mutants_apply():

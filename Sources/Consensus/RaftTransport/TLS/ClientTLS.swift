@@ -1,12 +1,12 @@
 package import NIOCore
 
-#if TLS
+#if HAS_TLS
   import NIOSSL
 #endif
 
 /// A TLS context for outbound connections, which verifies the server's certificate and host name.
 package struct ClientTLS: Sendable {
-  #if TLS
+  #if HAS_TLS
     private let context: NIOSSLContext
 
     init(context: NIOSSLContext) { self.context = context }

@@ -1,6 +1,6 @@
 import SystemPackage
 
-#if TLS
+#if HAS_TLS
   import NIOSSL
 #endif
 
@@ -34,7 +34,7 @@ struct PEMFile: Equatable {
     self.bytes = bytes
   }
 
-  #if TLS
+  #if HAS_TLS
     /// Parses the file as one or more certificates.
     func certificates() throws(TLSFailure) -> [NIOSSLCertificate] {
       guard let certificates = try? NIOSSLCertificate.fromPEMBytes(bytes) else {

@@ -1,6 +1,6 @@
 import NIOCore
 
-#if TLS
+#if HAS_TLS
   import NIOEmbedded
   import NIOSSL
 #endif
@@ -39,7 +39,7 @@ struct TLSContexts: Sendable {
   let files: Files
   let expiries: [Expiry]
 
-  #if TLS
+  #if HAS_TLS
     private let peers: NIOSSLContext
     private let clients: NIOSSLContext
     private let outbound: NIOSSLContext

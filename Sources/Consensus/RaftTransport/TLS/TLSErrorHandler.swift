@@ -1,4 +1,4 @@
-#if TLS
+#if HAS_TLS
   import NIOCore
   import NIOSSL
   import NIOTLS

@@ -1,4 +1,4 @@
-#if TLS
+#if HAS_TLS
   import NIOSSL
 #endif
 
@@ -32,7 +32,7 @@ struct Validity {
   }
 }
 
-#if TLS
+#if HAS_TLS
   extension Validity {
     init(_ certificate: NIOSSLCertificate) {
       self.init(notBefore: certificate.notValidBefore, notAfter: certificate.notValidAfter)
