@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
 # Installs what the tests need, builds in release mode, and runs the Swift and integration tests.
 #
-#   Tests/run.sh               the default tier: about twelve minutes after the build
+#   Tests/run.sh               the default tier: every feature once, in about nine minutes after the build
 #   Tests/run.sh --extended    all tests, with larger workloads; the S3 tests need micromamba
-#   Tests/run.sh --part=K/N    the default tier and every Nth short extended test, from the Kth
+#   Tests/run.sh --part=K/N    also the slow tests and every Nth short extended test, from the Kth
 #   Tests/run.sh --seed=N      repeats the random choices of an earlier run
 #
 # To run single tests, use `swift test --filter NAME` or Tests/Integration/run.sh.
 set -euo pipefail
 usage() { sed -n '2,/^set/s/^# \{0,1\}//p' "$0"; }
-tier="test" s3=false
+tier="test" build=tests s3=false
 for argument in "$@"; do
   case $argument in
-    --extended) tier=extended s3=true ;;
-    --part=*) tier=extended ;;
+    --extended) tier=extended build=all s3=true ;;
+    --part=*) tier=extended build=all ;;
     --seed=* | --durations=*) ;;
     -h | --help) usage; exit ;;
     *) echo "unknown option: $argument" >&2; usage >&2; exit 64 ;;
@@ -26,14 +26,14 @@ step "setup and build"
 Tests/setup.sh "$tier"
 # Without micromamba, pytest reports the S3 tests as skipped.
 if $s3 && type -P micromamba >/dev/null; then Tests/setup.sh s3; fi
-swift build -c release --build-tests
+Tests/build.sh $build
 
 # If nodes cannot connect at all, fail now instead of after a timeout in every other test.
 step "smoke test"
 export RAFTLOG_BIN=$PWD/.build/release
 Tests/Integration/run.sh --quiet Tests/Integration/cluster/test_unprivileged.py
 
-step "Swift tests"
+step "Swift tests, which run in parallel and mostly report at the end"
 swift_test=(swift test -c release --skip-build)
 if [ "$(id -u)" -eq 0 ] && [ "$(uname)" = Linux ]; then
   # These tests run nodes in their own process, so it must not have root's capabilities. It keeps

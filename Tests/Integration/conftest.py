@@ -42,7 +42,7 @@ def positive(text):
 def pytest_addoption(parser):
     add = parser.getgroup("raftlog").addoption
     add("--extended", action="store_true", help="also run the extended tests")
-    add("--part", type=part, metavar="K/N", help="also run every Nth extended test from the Kth")
+    add("--part", type=part, metavar="K/N", help="run the slow and every Nth extended test")
     add("--rounds", type=positive, help="number of rounds in the kill and pause tests")
     add("--soak-minutes", type=float, default=20, help="duration of the soak test")
     add("--soak-faults", metavar="A,B+C", help="run only these rounds of the soak test")
@@ -54,12 +54,14 @@ def pytest_report_header(config):
 
 
 def pytest_collection_modifyitems(config, items):
-    """Leaves out the extended tests, benchmarks and container tests that were not requested."""
+    """Leaves out the slow, extended, benchmark and container tests that were not requested."""
     named = {(config.invocation_params.dir / a.split("::")[0]).resolve() for a in config.args}
     optional = [item for item in items if item.path.resolve() not in named]
     on_request = ["benchmark", "containers"]
     if config.option.part:
         on_request += ["s3", "long"]
+    elif not config.option.extended:
+        on_request += ["slow"]
     omitted = {item for item in optional if any(map(item.get_closest_marker, on_request))}
     if not config.option.extended:
         extended = [item for item in optional if item.get_closest_marker("extended")]
@@ -94,7 +96,7 @@ def session_directory(pytestconfig):
     """Drops privileges and puts copies of the programs on PATH, where any user can run them."""
     built = Path(os.environ.get("RAFTLOG_BIN") or REPOSITORY / ".build/release")
     if not (built / "raftlog").is_file():
-        pytest.exit(f"no raftlog in {built}; run `swift build -c release`, or set RAFTLOG_BIN")
+        pytest.exit(f"no raftlog in {built}; run `Tests/build.sh`, or set RAFTLOG_BIN")
     drop_privileges()
     # `tempfile` would silently fall back to another file system.
     parent = os.environ.get("TMPDIR") or "/tmp"

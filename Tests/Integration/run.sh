@@ -7,10 +7,7 @@
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 "$root/Tests/setup.sh" python
-if [ -z "${RAFTLOG_BIN:-}" ]; then
-  "$root/Tests/setup.sh" build
-  swift build -c release --package-path "$root"
-fi
+[ -n "${RAFTLOG_BIN:-}" ] || "$root/Tests/build.sh" programs
 # Without a path among the arguments, pytest collects `testpaths` only when it runs in its root.
 exec "$root/.build/venv/bin/python" -B -m pytest -c "$root/Tests/Integration/pytest.ini" \
   --rootdir "$PWD" -o "testpaths='$root/Tests/Integration'" "$@"

@@ -13,7 +13,7 @@ from harness.process import TIMEOUT, Exit, run, spawn, wait_until
 from harness.sample import select
 
 # The default tier does not build logbench.
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.slow
 
 FAILURE = 1
 CLUSTER = "cluster --seconds 0.2 --rounds 2 --clients 4"
@@ -185,6 +185,7 @@ def test_failover_reports_a_median_as_json():
 
 @pytest.mark.linux
 @pytest.mark.needs("valgrind", "strip")
+@pytest.mark.extended
 def test_cost_fails_when_the_budget_is_exceeded():
     Path("budget").write_text("record syncs 0.5\n")
     result = logbench("cost --only record --budget budget", FAILURE)
@@ -192,6 +193,7 @@ def test_cost_fails_when_the_budget_is_exceeded():
     assert "cost budget exceeded\n  " in result.stderr
 
 
+@pytest.mark.extended
 def test_all_compares_a_measurement_with_its_target():
     result = logbench("all --quick --only failover")
     assert has_line(result.stdout, r"leader.* <= 350 ms +\d+ ms .* (met|missed)$")

@@ -45,6 +45,7 @@ def corrupt(node, kind):
 
 
 @pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=pytest.mark.extended)])
+@pytest.mark.slow
 def test_background_scrub_repairs_corruption_without_affecting_clients(cluster, scale, role):
     start(cluster, size=3, keys=scale(2000, extended=8000))
     node = cluster.leader() if role == "leader" else cluster.follower()

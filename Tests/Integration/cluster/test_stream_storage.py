@@ -220,6 +220,7 @@ def fill_and_recover(cluster, old_bytes, *deletion):
 
 
 @pytest.mark.parametrize("old_bytes", [RECORD_BYTES, 20 * MIB])
+@pytest.mark.slow
 def test_trimming_frees_a_full_quota_after_an_old_stream(cluster, old_bytes):
     cluster.start("--log-max", "48MiB")
     fill_and_recover(cluster, old_bytes, "XTRIM", "s", "MAXLEN", 1)

@@ -9,6 +9,9 @@ from harness.embedded import EmbeddedNode, add_node, leader_of, start_cluster
 from harness.process import REPOSITORY, run, wait_until
 from harness.toolchain import run_tool
 
+# Building the examples takes a minute. The default tier runs the programs of the README instead.
+pytestmark = pytest.mark.slow
+
 
 def consumed(node, count):
     """Waits until a `Feed` has printed `count` entries, and returns the text of all of them."""

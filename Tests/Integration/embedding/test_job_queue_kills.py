@@ -135,6 +135,7 @@ def read_database(node):
         }
 
 
+@pytest.mark.slow
 def test_every_command_is_applied_once_and_the_databases_are_equal(examples, rounds, rng, seed):
     nodes = start_cluster(examples / "JobQueue", "--snapshot-entries", 25)
     clients = Clients(nodes, seed)

@@ -64,6 +64,7 @@ def retained_entries(node):
 
 
 @pytest.mark.linux
+@pytest.mark.slow
 def test_resources_stay_bounded_and_new_nodes_hold_the_retained_range(
     retention_node, scratch, scale
 ):

@@ -10,8 +10,8 @@ from .process import REPOSITORY, run, run_as_root
 # The environment before the fixtures replace HOME and PATH.
 _ENVIRONMENT = dict(os.environ)
 
-# Sharing the regular build directory lets a dependent package reuse the compiled library.
-SHARED_BUILD = ["-c", "release", "--scratch-path", REPOSITORY / ".build"]
+# With the directory and options of Tests/build.sh, a dependent package reuses the compiled library.
+SHARED_BUILD = ["-c", "release", "-debug-info-format=none", "--scratch-path", REPOSITORY / ".build"]
 
 
 def run_tool(*command, env=None, cwd=REPOSITORY, **options):

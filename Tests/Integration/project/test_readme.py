@@ -69,15 +69,28 @@ def test_demo_output_matches_the_sample():
 
 @pytest.mark.extended
 @pytest.mark.long
-def test_demo_script_builds_without_tls():
+def test_demo_script_builds_without_tls_and_the_tests_reuse_its_build():
     demo, tests = (
         shlex.split(line, comments=True) for line in snippet("Try it", "sh").splitlines()
     )
     # The second command runs this test suite, so only ask it for its help text.
     assert "--extended" in run_tool(*tests, "--help").stdout
-    # `run_tool` may run as root, so use it only to build the demo, and run the demo separately.
-    assert "raftlog demo" in run_tool(*demo, "--help").stdout
-    program = copy_built("demo/release/raftlog")
+    # The regular build already has TLS, so start from a copy that has no build.
+    copy = REPOSITORY / ".build/fresh/raftlog"
+    run_tool("rm", "-rf", copy.parent)
+    try:
+        run_tool("git", "clone", "--quiet", ".", copy)
+        # `run_tool` may run as root, so use it only to build the demo, and run the demo separately.
+        assert "raftlog demo" in run_tool(*demo, "--help", cwd=copy).stdout
+        program = copy_built("fresh/raftlog/.build/release/raftlog")
+        # The build of the tests must reuse the modules below the transport.
+        module = copy / ".build/release/RaftRuntime.build"
+        before = {path: path.stat().st_mtime_ns for path in module.glob("*.o")}
+        run_tool("Tests/build.sh", "tests", cwd=copy)
+        assert before and before == {path: path.stat().st_mtime_ns for path in before}
+        assert b"BoringSSL" in (copy / ".build/release/raftlog").read_bytes()
+    finally:
+        run_tool("rm", "-rf", copy.parent)
     assert b"BoringSSL" not in Path(program).read_bytes()
     run(program, "demo")
 

@@ -74,6 +74,7 @@ def test_cluster_repairs_a_different_entry_of_one_batch_on_each_node(cluster, ke
     keys.verify_recovery(*cluster)
 
 
+@pytest.mark.slow
 def test_entry_without_an_intact_copy_is_reported_and_nothing_is_discarded(cluster, keys):
     cluster.start()
     *values, lost = keys.write(16)

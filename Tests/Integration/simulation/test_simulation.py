@@ -7,6 +7,9 @@ import pytest
 
 from harness.process import REPOSITORY, run
 
+# The Swift tests include short runs of each simulator.
+pytestmark = pytest.mark.slow
+
 
 def simulate(*arguments):
     return run("raftlog-sim", *arguments, timeout=3600)
