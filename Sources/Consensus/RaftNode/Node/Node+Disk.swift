@@ -81,9 +81,6 @@ extension Node {
   }
 
   mutating func snapshotVerified(_ uid: UID, isValid result: Bool?) {
-    if repairer.isScrubbing(snapshot: uid) {
-      return perform(repairer.snapshotScrubbed(isValid: result, &state))
-    }
     let isValid = result == true
     if !isValid {
       schedule.didFail(at: now)

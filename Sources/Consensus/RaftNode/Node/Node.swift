@@ -171,8 +171,8 @@ package struct Node: ~Copyable {
       perform(repairer.entryUnreadable(index, isRequired: isRequired, state))
     case .segmentScrubbed(let uid, let result):
       perform(repairer.segmentScrubbed(uid, result, &state))
-    case .filesScrubbed(let result): repairer.filesScrubbed(result, &state)
-    case .scrub: repairer.scrubAll(&state)
+    case .filesScrubbed(let result): perform(repairer.filesScrubbed(result, &state))
+    case .scrub: repairer.scrubAll(state)
     case .capacityMeasured(let bytes):
       space.capacity = bytes
       checkSpace()
@@ -249,7 +249,7 @@ package struct Node: ~Copyable {
   private mutating func finishStep() {
     if space.bytesUntilCheck <= 0 { checkSpace() }
     if core.roleKind != .halted {
-      if let event = repairer.advanceSnapshotRepair(&state) { step(event) }
+      if let event = repairer.advanceFiles(&state) { step(event) }
       if let request = repairer.advance(&state) { perform(request) }
     }
     var job = state.engine.nextJob(.writer, now: now)
@@ -335,7 +335,7 @@ package struct Node: ~Copyable {
       perform(repairer.receive(reply, packet, from: incarnation, &state))
     default:
       step(.received(packet.envelope), with: .packet(packet))
-      if case .chunkReply(let reply) = packet.envelope.message { repairer.receive(reply, &state) }
+      if case .chunkReply(let reply) = packet.envelope.message { repairer.receive(reply, state) }
     }
   }
 

@@ -1,11 +1,12 @@
 package import LogFormat
 package import LogIO
 package import LogStorage
-import Raft
+package import Raft
 
-/// Verifies files that a running node never reads, but that its next start depends on.
+/// Verifies files, other than segments, that the next start of a node depends on.
 package enum FileScrub: Sendable {
   case metadata(MetadataScrub)
+  case newestSnapshot(SnapshotInfo, group: UID)
   case fallbackSnapshot(SnapshotName, group: UID)
 
   /// A file that failed verification.
@@ -24,6 +25,7 @@ package enum FileScrub: Sendable {
   package var files: [String] {
     switch self {
     case .metadata(let scrub): scrub.file.names
+    case .newestSnapshot(let info, _): [info.name.description]
     case .fallbackSnapshot(let name, _): [name.description]
     }
   }
@@ -50,6 +52,9 @@ package enum FileScrub: Sendable {
   private func fault(of file: String, in directory: any StorageDirectory) throws -> String? {
     switch self {
     case .metadata(let scrub): return try scrub.fault(of: file, in: directory)
+    case .newestSnapshot(let info, let group):
+      let found = try SnapshotFile.verifyOnDevice(file, group: group, in: directory)
+      return info.describes(found) ? nil : "the file contains another snapshot"
     case .fallbackSnapshot(let name, let group):
       let found = try SnapshotFile.verifyOnDevice(file, group: group, in: directory).name
       return found == name ? nil : "the header identifies the file as \(found)"

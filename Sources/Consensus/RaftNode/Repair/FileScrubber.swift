@@ -3,121 +3,183 @@ import LogIO
 import LogStorage
 import Raft
 
-/// Schedules the scrubbing and repair of the metadata files and the fallback snapshot.
+/// Scrubs and repairs the metadata files and the snapshots.
+///
+/// These repairs need no peer. A metadata file is rewritten, the newest snapshot is replaced by a
+/// new snapshot of the local state machine, and the fallback snapshot is discarded.
 ///
 /// Invariants:
 /// - At most one scrub or rewrite is in flight.
 /// - A rewritten file counts as repaired only after it has passed another scrub.
+/// - If the newest snapshot is corrupt, its file is kept until it has been replaced, but it is no
+///   longer sent to peers and does not become the fallback snapshot.
 struct FileScrubber: ~Copyable {
   private enum Target: Equatable {
     case metadata(MetadataFile)
+    case newestSnapshot
     case fallbackSnapshot
   }
 
   private enum State {
     case idle
-    case scrubbing(MetadataFile, wasRewritten: Bool)
+    case scrubbing(FileScrub, Target, wasRewritten: Bool)
     case rewriting(MetadataFile)
-    case scrubbingFallback(SnapshotName)
   }
 
+  /// How long to wait before repeating an inconclusive scrub, a rewrite or a snapshot request.
   private static let retryInterval = Duration.seconds(10)
+  private static let metadata = MetadataFile.allCases.map(Target.metadata)
 
   private var state = State.idle
+  private var queue: [Target] = []
+  /// The targets to queue at `nextTime`.
+  private var postponed: [Target] = []
+  /// The time of the next periodic or postponed scrub, if any.
+  private var nextTime: Duration?
+  private var period: (cycle: Duration, next: Duration)?
   /// The metadata files that have been reported as corrupt and are not repaired yet.
   private var corruptFiles: Set<String> = []
-  /// The time of the next periodic scrub or retry, if any.
-  private(set) var deadline: Duration?
-  private var queue: [Target] = []
-  /// The targets to queue again at `deadline`.
-  private var postponed: [Target] = []
-  private var period: (cycle: Duration, next: Duration)?
+  /// The newest snapshot if it is corrupt, and the requests for its replacement.
+  private var corrupt: (info: SnapshotInfo, attempts: Int, retryAt: Duration)?
+  /// A snapshot that has been verified since the latest corrupt segment was found.
+  var verifiedSnapshot: UID?
 
-  /// Whether a scrub or rewrite is queued or in flight. Postponed work does not count.
-  var isBusy: Bool { if case .idle = state { !queue.isEmpty } else { true } }
-
-  /// Enables periodic scrubs unless `cycle` is `nil`. The first one is due immediately.
+  /// Enables periodic scrubs unless `cycle` is `nil`. The first one is due immediately, and omits
+  /// the newest snapshot, which recovery has just verified.
   init(cycle: Duration?, at now: Duration) {
-    if let cycle { (period, deadline) = ((cycle, now), now) }
+    guard let cycle else { return }
+    (postponed, nextTime, period) = (Self.metadata + [.fallbackSnapshot], now, (cycle, now + cycle))
   }
 
-  mutating func enqueueAll() {
-    enqueue(MetadataFile.allCases.map(Target.metadata) + [.fallbackSnapshot])
+  var deadline: Duration? { .earlier(nextTime, corrupt?.retryAt) }
+  var corruptSnapshot: UID? { corrupt?.info.uid }
+
+  /// Whether a scrub, a rewrite or the first attempt to replace a snapshot is queued or in flight.
+  ///
+  /// Retries are excluded, so that a scrub requested by a client finishes even if the state machine
+  /// never provides a snapshot.
+  var isBusy: Bool {
+    guard case .idle = state else { return true }
+    return !queue.isEmpty || corrupt?.attempts ?? .max < 2
   }
 
-  private mutating func enqueueIfDue(at now: Duration) {
-    guard let time = deadline, time <= now else { return }
-    enqueue(exchange(&postponed, with: []))
-    if let (cycle, next) = period, next <= now {
-      enqueueAll()
-      period = (cycle, now + cycle)
-    }
-    deadline = period?.next
+  mutating func enqueueAll() { enqueue(Self.metadata + [.fallbackSnapshot, .newestSnapshot]) }
+
+  /// Queues a scrub of the newest snapshot, unless one is in flight.
+  mutating func enqueueNewestSnapshot() {
+    if case .scrubbing(_, .newestSnapshot, _) = state { return }
+    enqueue([.newestSnapshot])
   }
 
   private mutating func enqueue(_ targets: [Target]) {
     for target in targets where !queue.contains(target) { queue.append(target) }
   }
 
-  /// Returns the next target, unless work is in flight.
-  private mutating func dequeue() -> Target? {
-    guard case .idle = state, !queue.isEmpty else { return nil }
-    return queue.removeFirst()
-  }
-
   private mutating func postpone(_ target: Target, at now: Duration) {
     postponed.append(target)
-    deadline = .earlier(deadline, now + Self.retryInterval)
+    nextTime = .earlier(nextTime, now + Self.retryInterval)
   }
 
-  /// Verifies a finished rewrite, or starts the next queued scrub.
-  mutating func advance(_ node: inout NodeState) {
-    enqueueIfDue(at: node.now)
-    guard isBusy else { return }
-    if case .rewriting(let file) = state, !node.engine.isRewriting(file) {
-      scrub(file, wasRewritten: true, &node)
-    }
-    while let target = dequeue() {
-      if case .metadata(let file) = target {
-        scrub(file, wasRewritten: false, &node)
-        continue
+  /// Starts the next scrub, and advances the repairs.
+  ///
+  /// - Returns: An event for the core if a corrupt snapshot has been replaced.
+  mutating func advance(_ node: inout NodeState) -> Event? {
+    if let time = nextTime, time <= node.now {
+      enqueue(exchange(&postponed, with: []))
+      if let (cycle, next) = period, next <= node.now {
+        enqueueAll()
+        period = (cycle, node.now + cycle)
       }
+      nextTime = period?.next
+    }
+    if case .rewriting(let file) = state, !node.engine.isRewriting(file) {
+      start(.metadata(file), wasRewritten: true, &node)
+    }
+    while !queue.isEmpty, case .idle = state {
+      start(queue.removeFirst(), wasRewritten: false, &node)
+    }
+    guard case .some = corrupt else { return nil }
+    return advanceReplacement(&node)
+  }
+
+  /// Starts to scrub `target`, unless it does not exist or is already being replaced.
+  private mutating func start(_ target: Target, wasRewritten: Bool, _ node: inout NodeState) {
+    let scrub: FileScrub
+    switch target {
+    case .metadata(let file): scrub = .metadata(node.engine.makeScrub(of: file))
+    case .newestSnapshot:
+      guard let newest = node.snapshots.newest, newest.uid != corruptSnapshot else { return }
+      scrub = .newestSnapshot(newest, group: node.engine.group)
+    case .fallbackSnapshot:
       // A crash can leave obsolete snapshots behind, which no scrub would verify.
       node.removeObsoleteSnapshots()
-      if let name = node.fallbackSnapshot {
-        state = .scrubbingFallback(name)
-        node.effects.append(.scrubFiles(.fallbackSnapshot(name, group: node.engine.group)))
-      }
+      guard let name = node.fallbackSnapshot else { return }
+      scrub = .fallbackSnapshot(name, group: node.engine.group)
     }
+    state = .scrubbing(scrub, target, wasRewritten: wasRewritten)
+    node.effects.append(.scrubFiles(scrub))
   }
 
-  private mutating func scrub(_ file: MetadataFile, wasRewritten: Bool, _ node: inout NodeState) {
-    state = .scrubbing(file, wasRewritten: wasRewritten)
-    node.effects.append(.scrubFiles(.metadata(node.engine.makeScrub(of: file))))
+  private mutating func advanceReplacement(_ node: inout NodeState) -> Event? {
+    guard let (info, attempts, retryAt) = corrupt else { return nil }
+    guard node.snapshots.newest?.uid == info.uid else {
+      corrupt = nil
+      node.report(.repaired(file: info.name.description))
+      // Abort any transfers of the corrupt snapshot, so that the core sends the new one instead.
+      return .fileUnavailable(info.uid)
+    }
+    guard retryAt <= node.now else { return nil }
+    let isTaking = node.snapshots.isTaking
+    corrupt = (info, isTaking ? attempts : attempts + 1, node.now + Self.retryInterval)
+    if info.position.index == 0 {
+      node.writeInitialSnapshot(info.configuration.configuration)
+    } else if !isTaking {
+      node.effects.append(.captureSnapshot)
+    }
+    return nil
   }
 
-  mutating func didScrub(_ result: Result<[FileScrub.Fault], StorageError>, _ node: inout NodeState)
-  {
-    guard node.core.roleKind != .halted else { return }
-    if case .failure(let error) = result { node.report(.storageWarning(error)) }
-    switch (exchange(&state, with: .idle), result) {
-    case (.scrubbing(let file, let wasRewritten), .success(let faults)):
-      reportChanges(in: file, faults, &node)
-      guard !faults.isEmpty else { return }
-      guard !wasRewritten else { return postpone(.metadata(file), at: node.now) }
-      node.engine.rewrite(file)
-      state = .rewriting(file)
-    case (.scrubbingFallback(let name), .success(let faults)):
+  /// Handles the result of the scrub in flight.
+  ///
+  /// - Returns: An event for the core if the newest snapshot is corrupt.
+  mutating func didScrub(
+    _ result: Result<[FileScrub.Fault], StorageError>, _ node: inout NodeState
+  ) -> Event? {
+    guard node.core.roleKind != .halted else { return nil }
+    guard case .scrubbing(let scrub, let target, let wasRewritten) = exchange(&state, with: .idle)
+    else { preconditionFailure("no file scrub is in flight") }
+    switch (scrub, result) {
+    case (_, .failure(let error)):
+      node.report(.storageWarning(error))
+      postpone(target, at: node.now)
+    case (.metadata(let metadata), .success(let faults)):
+      reportChanges(in: metadata.file, faults, &node)
+      if faults.isEmpty { break }
+      if wasRewritten {
+        postpone(target, at: node.now)
+      } else {
+        node.engine.rewrite(metadata.file)
+        state = .rewriting(metadata.file)
+      }
+    case (.newestSnapshot(let info, _), .success(let faults)):
+      if !faults.isEmpty { node.snapshots.markCorrupt(info, on: &node.snapshotLane) }
+      // A newer snapshot may have been published during the scrub.
+      guard node.snapshots.newest?.uid == info.uid else { break }
+      guard faults.isEmpty else {
+        corrupt = (info, 0, node.now)
+        node.report(.corrupt(file: faults[0].file, "the snapshot failed verification", missing: []))
+        return .snapshotCorrupt(info.uid)
+      }
+      verifiedSnapshot = info.uid
+    case (.fallbackSnapshot(let name, _), .success(let faults)):
       // A newer snapshot may have caused this one to be deleted during the scrub.
-      guard let fault = faults.first, name == node.fallbackSnapshot else { return }
+      guard let fault = faults.first, name == node.fallbackSnapshot else { break }
       node.report(.corrupt(file: fault.file, fault.detail, missing: []))
       node.snapshots.discardFallback(
         name, isMissing: fault.isMissing, boot: node.engine.boot, on: &node.snapshotLane)
       node.report(.repaired(file: fault.file))
-    case (.scrubbing(let file, _), .failure): postpone(.metadata(file), at: node.now)
-    case (.scrubbingFallback, .failure): postpone(.fallbackSnapshot, at: node.now)
-    case (.idle, _), (.rewriting, _): preconditionFailure("no file scrub is in flight")
     }
+    return nil
   }
 
   /// Reports the copies of `file` that have become corrupt or intact since their last scrub.

@@ -33,7 +33,6 @@ struct Repairer: ~Copyable {
   static let readBytesMax = 1 << 20
 
   private var segments: SegmentScrubber
-  private var snapshot: SnapshotScrubber
   private var files: FileScrubber
   private var configuration = ConfigurationRepair()
   /// Whether `advance` has not run yet, so that the segments queued at startup are waiting for it.
@@ -42,7 +41,6 @@ struct Repairer: ~Copyable {
   /// Queues the scrubs of `suspects`, and starts periodic scrubs unless `cycle` is `nil`.
   init(suspects: [SegmentRecord], cycle: Duration?, seed: UInt64, at now: Duration) {
     segments = SegmentScrubber(cycle: cycle, seed: seed)
-    snapshot = SnapshotScrubber(cycle: cycle)
     files = FileScrubber(cycle: cycle, at: now)
     for segment in suspects { segments.enqueue(segment) }
   }
@@ -52,17 +50,17 @@ struct Repairer: ~Copyable {
   /// The time of the next scrub, retry or timeout, if any.
   var deadline: Duration? {
     if isStarting, !segments.suspects.isEmpty { return .zero }
-    return .earlier(files.deadline, .earlier(segments.deadline, snapshot.deadline))
+    return .earlier(files.deadline, segments.deadline)
   }
 
   /// See `Node.isScrubbingOrRepairing`.
   var isBusy: Bool {
-    if snapshot.isBusy || files.isBusy { return true }
+    if files.isBusy { return true }
     return segments.suspects.contains { !$0.wasAttempted }
   }
 
   /// The newest snapshot, if it has failed a scrub.
-  var corruptSnapshot: UID? { snapshot.corruptSnapshot?.uid }
+  var corruptSnapshot: UID? { files.corruptSnapshot }
 
   /// Returns whether the segment is queued for a scrub or repair.
   func isSuspect(_ segment: UID) -> Bool { segments.contains(segment) }
@@ -96,12 +94,11 @@ struct Repairer: ~Copyable {
 
   // MARK: Events
 
-  /// Queues or starts a scrub of every file that the next start depends on.
-  mutating func scrubAll(_ node: inout NodeState) {
+  /// Queues a scrub of every file that the next start depends on.
+  mutating func scrubAll(_ node: borrowing NodeState) {
     segments.resetBackoff()
     for segment in node.engine.manifest.segments { segments.enqueue(segment) }
     files.enqueueAll()
-    snapshot.scrub(&node)
   }
 
   /// Queues a scrub of the segment that contains an unreadable entry. A node without peers halts if
@@ -126,12 +123,14 @@ struct Repairer: ~Copyable {
   }
 
   /// Scrubs the newest snapshot if a follower has declined it, because the file may be corrupt.
-  mutating func receive(_ reply: FileChunkReply, _ node: inout NodeState) {
-    if reply.received == nil, reply.uid == node.snapshots.newest?.uid { snapshot.scrub(&node) }
+  mutating func receive(_ reply: FileChunkReply, _ node: borrowing NodeState) {
+    if reply.received == nil, reply.uid == node.snapshots.newest?.uid {
+      files.enqueueNewestSnapshot()
+    }
   }
 
   /// Records a local snapshot, which was verified before it was published.
-  mutating func didPublish(_ info: SnapshotInfo) { snapshot.verifiedSnapshot = info.uid }
+  mutating func didPublish(_ info: SnapshotInfo) { files.verifiedSnapshot = info.uid }
 
   mutating func didHear(from peer: NodeID, _ core: borrowing RaftCore) {
     configuration.recordContact(peer, core)
@@ -140,25 +139,19 @@ struct Repairer: ~Copyable {
   /// Retries the repairs that are backing off.
   mutating func peerBecameAvailable() { segments.retryNow() }
 
-  func isScrubbing(snapshot uid: UID) -> Bool { snapshot.isVerifying(uid) }
-
-  mutating func snapshotScrubbed(isValid: Bool?, _ node: inout NodeState) -> Request? {
-    snapshot.didScrub(isValid: isValid, &node).map(Request.step)
-  }
-
   mutating func filesScrubbed(
     _ result: Result<[FileScrub.Fault], StorageError>, _ node: inout NodeState
-  ) {
-    files.didScrub(result, &node)
+  ) -> Request? {
+    files.didScrub(result, &node).map(Request.step)
   }
 
-  /// Advances the replacement of a corrupt snapshot, and returns the event that completes it.
-  mutating func advanceSnapshotRepair(_ node: inout NodeState) -> Event? { snapshot.advance(&node) }
+  /// See `FileScrubber.advance`.
+  mutating func advanceFiles(_ node: inout NodeState) -> Event? { files.advance(&node) }
 
-  /// Starts the scrubs that are due and advances the current repair.
+  /// Starts the segment scrubs that are due, and advances the repair of segments and of the
+  /// configuration.
   mutating func advance(_ node: inout NodeState) -> Request? {
     isStarting = false
-    files.advance(&node)
     configuration.advance(segments, &node)
     segments.enqueueNextIfDue(from: node.engine, at: node.now)
     return segments.suspects.isEmpty ? nil : advanceSegmentRepair(&node)
@@ -277,7 +270,7 @@ struct Repairer: ~Copyable {
     _ fault: String, _ missing: [ClosedRange<LogIndex>], _ node: inout NodeState
   ) {
     guard let suspect = segments.recordCorruption(missing: missing) else { return }
-    snapshot.verifiedSnapshot = nil
+    files.verifiedSnapshot = nil
     node.report(.corrupt(file: suspect.file, fault, missing: missing))
   }
 
@@ -368,8 +361,8 @@ struct Repairer: ~Copyable {
     through last: LogIndex, _ node: inout NodeState
   ) -> Request? {
     if let newest = node.snapshots.newest, newest.position.index >= last {
-      if snapshot.verifiedSnapshot == newest.uid { return .compact(through: last) }
-      snapshot.scrub(&node)
+      if files.verifiedSnapshot == newest.uid { return .compact(through: last) }
+      files.enqueueNewestSnapshot()
     } else if !node.snapshots.isTaking {
       node.effects.append(.captureSnapshot)
     }

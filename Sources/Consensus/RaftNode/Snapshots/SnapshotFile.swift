@@ -18,6 +18,14 @@ extension SnapshotInfo {
         configuration: try Configuration(decoding: header.configuration.span)),
       uid: header.uid, bytes: bytes, boundary: header.boundary)
   }
+
+  /// Returns whether this is the snapshot of a file that describes itself as `stored`.
+  func describes(_ stored: SnapshotInfo) -> Bool {
+    var stored = stored
+    // A leader that has compacted its log past the stored boundary sends a later one.
+    if boundary.index > stored.boundary.index { stored.boundary = boundary }
+    return stored == self
+  }
 }
 
 /// An open snapshot file whose group ID and configuration have been validated.
@@ -62,10 +70,7 @@ package struct SnapshotFile: Sendable {
     _ info: SnapshotInfo, _ name: String, group: UID, in directory: any StorageDirectory
   ) -> Bool? {
     do {
-      var stored = try verifyOnDevice(name, group: group, in: directory)
-      // A leader that has compacted its log past the stored boundary sends a later one.
-      if info.boundary.index > stored.boundary.index { stored.boundary = info.boundary }
-      return stored == info
+      return info.describes(try verifyOnDevice(name, group: group, in: directory))
     } catch let error as StorageError where !error.isFileSpecific {
       return nil
     } catch {

@@ -109,7 +109,8 @@ final class NodeIO: Sendable {
   func scrubFiles(_ scrub: FileScrub, context: some NodeContext) {
     run(on: HostLane(scrub.lane)) { [self] directory in
       diskLanes[scrub.lane.rawValue].scrub(scrub, in: directory)
-    } then: {
+    } then: { [reporter] in
+      if case .newestSnapshot(let info, _) = scrub { reporter.scrubbed(bytes: info.bytes) }
       context.step(.filesScrubbed($0))
     }
   }
@@ -125,13 +126,10 @@ final class NodeIO: Sendable {
   }
 
   func verifySnapshot(_ file: String, _ info: SnapshotInfo, group: UID, context: some NodeContext) {
-    let isScrub = SnapshotName(file) != nil
-    let isLocal = isScrub || file == SnapshotWriter.temporaryFileName
-    run(on: isLocal ? .capture : .reader) { directory in
+    run(on: file == SnapshotWriter.temporaryFileName ? .capture : .reader) { directory in
       SnapshotFile.isValid(info, file, group: group, in: directory)
-    } then: { [reporter] isValid in
-      if isScrub { reporter.scrubbed(bytes: info.bytes) }
-      context.step(.snapshotVerified(info.uid, isValid: isValid))
+    } then: {
+      context.step(.snapshotVerified(info.uid, isValid: $0))
     }
   }
 
