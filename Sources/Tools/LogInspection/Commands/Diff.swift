@@ -87,13 +87,12 @@ private struct DiffReport {
     return reportCount <= Self.reportsMax
   }
 
-  mutating func addMismatch(_ index: LogIndex, _ a: EntryFingerprint, _ b: EntryFingerprint) throws
-  {
+  mutating func addMismatch(_ index: LogIndex, _ a: BatchRow, _ b: BatchRow) throws {
     guard countDifference(1) else { return }
     try report.add("difference") { json in
       json.field("index", index)
-      json.object("a") { $0.fingerprint(a) }
-      json.object("b") { $0.fingerprint(b) }
+      json.object("a", a.write)
+      json.object("b", b.write)
     } text: {
       ["entry \(index): A has \(a.summary), B has \(b.summary)"]
     }
@@ -131,17 +130,8 @@ private struct DiffReport {
   }
 }
 
-extension EntryFingerprint {
+extension BatchRow {
   fileprivate var summary: String {
     "term \(term), \(kind), \(TextFormat.count(length, "byte", "bytes")), crc \(Hex.string(checksum))"
-  }
-}
-
-extension JSONWriter {
-  fileprivate mutating func fingerprint(_ fingerprint: EntryFingerprint) {
-    field("term", fingerprint.term)
-    field("kind", fingerprint.kind.description)
-    field("length", fingerprint.length)
-    checksum("crc", fingerprint.checksum)
   }
 }

@@ -292,9 +292,7 @@ private struct EntryPrinter {
   let withPayload: Bool
 
   func print(_ entry: Entry) throws {
-    let row = BatchRow(
-      term: entry.term, kind: entry.kind, length: entry.payload.count, checksum: entry.checksum)
-    try print(row, entry.index, .live, entry.payload)
+    try print(BatchRow(entry), entry.index, .live, entry.payload)
   }
 
   func print(_ row: BatchRow, _ index: LogIndex, _ status: EntryStatus, _ payload: Bytes?) throws {
@@ -302,10 +300,7 @@ private struct EntryPrinter {
     guard let decoded = keys.apply(to: contents) else { return }
     try report.add("entry") { json in
       json.field("index", index)
-      json.field("term", row.term)
-      json.field("kind", row.kind.description)
-      json.field("length", row.length)
-      json.checksum("crc", row.checksum)
+      row.write(to: &json)
       json.field("status", status.rawValue)
       decoded.write(to: &json)
       if withPayload {

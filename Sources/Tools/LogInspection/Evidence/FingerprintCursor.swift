@@ -3,23 +3,13 @@ import LogFormat
 import LogIO
 import LogRecovery
 
-/// The fields that `diff` compares to decide whether two entries are equal.
-struct EntryFingerprint: Hashable {
-  var term: Term
-  var kind: EntryKind
-  /// The payload length in bytes.
-  var length: Int
-  /// CRC32C of the payload.
-  var checksum: UInt32
-}
-
-/// A forward-only cursor over the fingerprints of a log's entries.
+/// A forward-only cursor over the fingerprints of a log's entries: term, kind, length and checksum.
 ///
 /// An entry whose payload fails its checksum is reported as unreadable, even if its metadata is
 /// intact. The cursor holds only one batch and one segment's batch locations at a time.
 struct FingerprintCursor {
   enum ReadResult {
-    case entry(EntryFingerprint)
+    case entry(BatchRow)
     /// The requested entry is unreadable, and so are all later entries up to and including the
     /// index `through`.
     case unreadable(through: LogIndex)
@@ -96,9 +86,7 @@ private struct OpenSegment {
       let next = entries?.first?.index ?? batch.lastIndex + 1
       return .unreadable(through: min(last, next - 1))
     }
-    return .entry(
-      EntryFingerprint(
-        term: entry.term, kind: entry.kind, length: entry.payload.count, checksum: entry.checksum))
+    return .entry(BatchRow(entry))
   }
 
   private mutating func intactEntries(at location: BatchLocation) throws -> [Entry] {

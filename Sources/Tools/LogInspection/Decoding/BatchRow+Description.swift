@@ -1,0 +1,17 @@
+import LogBuffers
+import LogFormat
+import RaftLogToolSupport
+
+extension BatchRow {
+  init(_ entry: Entry) {
+    self.init(
+      term: entry.term, kind: entry.kind, length: entry.payload.count, checksum: entry.checksum)
+  }
+
+  func write(to json: inout JSONWriter) {
+    json.field("term", term)
+    json.field("kind", kind.description)
+    json.field("length", length)
+    json.checksum("crc", checksum)
+  }
+}
