@@ -81,11 +81,14 @@ extension Leader {
 }
 
 extension Duration {
-  /// The duration in nanoseconds, rounded down. Negative durations are clamped to 0.
-  var nanoseconds: Int64 {
+  /// The duration in nanoseconds, rounded toward zero.
+  @inlinable package var totalNanoseconds: Int64 {
     let (seconds, attoseconds) = components
-    return max(0, seconds * 1_000_000_000 + attoseconds / 1_000_000_000)
+    return seconds * 1_000_000_000 + attoseconds / 1_000_000_000
   }
+
+  /// The duration in nanoseconds, rounded down. Negative durations are clamped to 0.
+  var nanoseconds: Int64 { max(0, totalNanoseconds) }
 
   /// The duration in milliseconds, rounded down and clamped to the range of the result.
   var milliseconds: UInt32 { UInt32(clamping: nanoseconds / 1_000_000) }

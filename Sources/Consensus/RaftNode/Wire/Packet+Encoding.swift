@@ -205,8 +205,7 @@ extension ByteWriter {
   }
 
   private mutating func duration(_ duration: Duration) {
-    let (seconds, attoseconds) = duration.components
-    u64(UInt64(clamping: seconds * 1_000_000_000 + attoseconds / 1_000_000_000))
+    u64(UInt64(clamping: duration.totalNanoseconds))
   }
 
   private mutating func transferFile(_ file: TransferFile) -> PacketKind {

@@ -1,3 +1,4 @@
+import Raft
 import Synchronization
 
 /// Limits background I/O, such as snapshot writes and scrubbing, in favor of log writes.
@@ -50,12 +51,5 @@ package final class IOThrottle: Sendable {
       sleep(min((end - start) * Self.pauseFactor, Self.pauseMax))
     }
     return result
-  }
-}
-
-extension Duration {
-  fileprivate var totalNanoseconds: Int64 {
-    let (seconds, attoseconds) = components
-    return seconds * 1_000_000_000 + attoseconds / 1_000_000_000
   }
 }

@@ -144,8 +144,5 @@ package struct ProposalMetrics: Sendable {
 }
 
 extension Timer {
-  func record(_ duration: Duration) {
-    let (seconds, attoseconds) = duration.components
-    recordNanoseconds(seconds * 1_000_000_000 + attoseconds / 1_000_000_000)
-  }
+  func record(_ duration: Duration) { recordNanoseconds(duration.totalNanoseconds) }
 }

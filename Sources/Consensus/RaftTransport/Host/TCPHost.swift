@@ -121,9 +121,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   }
 
   package func execute(at time: Duration, _ work: @escaping @Sendable () -> Void) {
-    let (seconds, attoseconds) = min(max(time - now, .zero), .seconds(Int32.max)).components
-    let deadline =
-      NIODeadline.now() + .nanoseconds(seconds * 1_000_000_000 + attoseconds / 1_000_000_000)
+    let delay = min(max(time - now, .zero), .seconds(Int32.max))
+    let deadline = NIODeadline.now() + .nanoseconds(delay.totalNanoseconds)
     if let shared {
       shared.schedule(at: deadline, work)
     } else {
