@@ -77,6 +77,29 @@ package struct SegmentRecord: Hashable, Sendable {
   /// That data remains in the file for diagnosis, and the segment is never sealed or transferred.
   package var hasDiscardedTail: Bool
 
+  /// Reconstructs the header that the segment file is expected to have.
+  package func header(group: UID) -> SegmentHeader {
+    var header = SegmentHeader(
+      purpose: origin?.purpose ?? purpose, group: group, uid: uid, salt: salt,
+      sequence: origin?.sequence ?? sequence, firstIndex: firstIndex, previousTerm: previousTerm)
+    // Use the recorded checksum, because the first frame stores that value as `previousChecksum`. A
+    // recomputed checksum would differ if a newer minor version added header fields.
+    header.checksum = headerChecksum
+    return header
+  }
+
+  package var name: SegmentName { SegmentName(sequence: sequence, firstIndex: firstIndex) }
+  package var fileName: String { name.description }
+  package var previousIndex: LogIndex { firstIndex - 1 }
+
+  /// Whether the segment is no longer active and contributes no entries to the log.
+  package var endsWithoutEntries: Bool {
+    // Inlining this into `filter` crashes the optimizer of Swift 6.3.1 (CopyPropagation).
+    @inline(never) get { end?.index == previousIndex }
+  }
+}
+
+extension SegmentRecord {
   /// Creates the record for a segment that is being added to the log.
   ///
   /// - Parameters:
@@ -105,49 +128,6 @@ package struct SegmentRecord: Hashable, Sendable {
     hasDiscardedTail = false
   }
 
-  init(
-    uid: UID, sequence: UInt64, salt: UInt64, firstIndex: LogIndex, previousTerm: Term,
-    headerChecksum: UInt32, purpose: SegmentPurpose, origin: SegmentOrigin?, capacity: Int,
-    durableThrough: UInt32, end: SegmentEnd?, seal: SegmentSeal?, hasDiscardedTail: Bool
-  ) {
-    self.uid = uid
-    self.sequence = sequence
-    self.salt = salt
-    self.firstIndex = firstIndex
-    self.previousTerm = previousTerm
-    self.headerChecksum = headerChecksum
-    self.purpose = purpose
-    self.origin = origin
-    self.capacity = capacity
-    self.durableThrough = durableThrough
-    self.end = end
-    self.seal = seal
-    self.hasDiscardedTail = hasDiscardedTail
-  }
-
-  /// Reconstructs the header that the segment file is expected to have.
-  package func header(group: UID) -> SegmentHeader {
-    var header = SegmentHeader(
-      purpose: origin?.purpose ?? purpose, group: group, uid: uid, salt: salt,
-      sequence: origin?.sequence ?? sequence, firstIndex: firstIndex, previousTerm: previousTerm)
-    // Use the recorded checksum, because the first frame stores that value as `previousChecksum`. A
-    // recomputed checksum would differ if a newer minor version added header fields.
-    header.checksum = headerChecksum
-    return header
-  }
-
-  package var name: SegmentName { SegmentName(sequence: sequence, firstIndex: firstIndex) }
-  package var fileName: String { name.description }
-  package var previousIndex: LogIndex { firstIndex - 1 }
-
-  /// Whether the segment is no longer active and contributes no entries to the log.
-  package var endsWithoutEntries: Bool {
-    // Inlining this into `filter` crashes the optimizer of Swift 6.3.1 (CopyPropagation).
-    @inline(never) get { end?.index == previousIndex }
-  }
-}
-
-extension SegmentRecord {
   /// Records the end of the segment. Leaves the record unchanged on error.
   package mutating func finish(at end: SegmentEnd, hasDiscardedTail: Bool) throws(FormatError) {
     guard end.index >= previousIndex else {

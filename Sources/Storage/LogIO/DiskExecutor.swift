@@ -124,15 +124,9 @@ package struct TolerantRead: Sendable {
   package var bytes: Bytes
   /// The unreadable byte ranges of the file, sorted. They are sector-aligned, except at the end of
   /// the file.
-  package var unreadable: [Range<Int>]
+  package var unreadable: [Range<Int>] = []
   /// The error for the first unreadable sector, or `nil` if all sectors were read.
   package var error: StorageError?
-
-  package init(bytes: Bytes, unreadable: [Range<Int>] = [], error: StorageError? = nil) {
-    self.bytes = bytes
-    self.unreadable = unreadable
-    self.error = error
-  }
 }
 
 extension StorageFile {

@@ -37,11 +37,6 @@ struct Campaign: ~Copyable {
   /// can therefore win even if the voters' links or disks are slower than its timeout.
   var election: Election?
 
-  init(term: Term, ownVoteWrite: WriteID? = nil) {
-    self.term = term
-    self.ownVoteWrite = ownVoteWrite
-  }
-
   /// Sends a vote or pre-vote request to every other voter.
   static func requestVotes(
     term: Term, isTransfer: Bool = false, _ server: inout ServerState,
