@@ -104,9 +104,7 @@ package struct VoteFile: Hashable, Sendable {
   }
 
   package func encoded() -> Bytes {
-    var writer = ByteWriter(capacity: Layout.voteFile)
-    writer.u64(Self.magic)
-    writer.u32(0)
+    var writer = ByteWriter(magic: Self.magic, capacity: Layout.voteFile)
     writer.u16(FormatVersion.major)
     writer.u16(manifestEdit == 0 ? FormatVersion.minor : FormatVersion.watermarkMinor)
     writer.u64(generation)
@@ -124,8 +122,7 @@ package struct VoteFile: Hashable, Sendable {
     writer.u64(lossRecord?.upperBound?.index ?? 0)
     writer.u64(manifestEdit)
     writer.fill(0, count: Layout.voteFile - writer.count)
-    let checksum = writer.crc32c(12..<Layout.voteFile)
-    writer.replace(at: 8, with: checksum)
+    writer.storeChecksum()
     return writer.finish()
   }
 

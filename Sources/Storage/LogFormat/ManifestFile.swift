@@ -72,9 +72,7 @@ package struct ManifestHeader: Hashable, Sendable {
   }
 
   func encoded() -> (bytes: Bytes, checksum: UInt32) {
-    var writer = ByteWriter(capacity: Layout.manifestHeader)
-    writer.u64(Self.magic)
-    writer.u32(0)
+    var writer = ByteWriter(magic: Self.magic, capacity: Layout.manifestHeader)
     writer.u16(major)
     writer.u16(minor)
     writer.u32(features.compatible)
@@ -85,8 +83,7 @@ package struct ManifestHeader: Hashable, Sendable {
     writer.uid(incarnation)
     writer.u64(firstEditNumber)
     writer.fill(0, count: Layout.manifestHeader - writer.count)
-    let checksum = writer.crc32c(12..<Layout.manifestHeader)
-    writer.replace(at: 8, with: checksum)
+    let checksum = writer.storeChecksum()
     return (writer.finish(), checksum)
   }
 

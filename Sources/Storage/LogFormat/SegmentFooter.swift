@@ -105,9 +105,7 @@ package struct SegmentFooter: Hashable, Sendable {
       index.u32(UInt32(batch.firstIndex - header.firstIndex))
       index.u32(UInt32(batch.lastIndex - batch.firstIndex + 1))
     }
-    var writer = ByteWriter(capacity: size)
-    writer.u64(Self.magic)
-    writer.u32(0)
+    var writer = ByteWriter(magic: Self.magic, capacity: size)
     writer.u32(UInt32(termRuns.count))
     writer.u32(UInt32(batches.count))
     writer.u32(CRC32C.checksum(index.span))
@@ -125,8 +123,7 @@ package struct SegmentFooter: Hashable, Sendable {
       writer.u64(run.firstIndex)
       writer.u64(run.term)
     }
-    let checksum = writer.crc32c(12..<writer.count)
-    writer.replace(at: 8, with: checksum)
+    writer.storeChecksum()
     writer.bytes(of: index)
     writer.fill(0, count: size - Self.trailerBytes - writer.count)
     var encodedOffset = ByteWriter(capacity: 8)

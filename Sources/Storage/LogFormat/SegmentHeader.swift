@@ -61,7 +61,7 @@ package struct SegmentHeader: Hashable, Sendable {
     self.sequence = sequence
     self.firstIndex = firstIndex
     self.previousTerm = previousTerm
-    checksum = encodedChecksum()
+    checksum = encode().checksum
   }
 
   /// Whether the segment uses a newer format feature that this version can read but not write.
@@ -74,22 +74,10 @@ package struct SegmentHeader: Hashable, Sendable {
   }
 
   /// Encodes the header as one page.
-  package func encoded() -> Bytes {
-    var writer = ByteWriter(capacity: Layout.segmentHeader)
-    encode(into: &writer)
-    writer.replace(at: 8, with: writer.crc32c(12..<Layout.segmentHeader))
-    return writer.finish()
-  }
+  package func encoded() -> Bytes { encode().bytes }
 
-  private func encodedChecksum() -> UInt32 {
-    var writer = ByteWriter(capacity: Layout.segmentHeader)
-    encode(into: &writer)
-    return writer.crc32c(12..<Layout.segmentHeader)
-  }
-
-  private func encode(into writer: inout ByteWriter) {
-    writer.u64(Self.magic)
-    writer.u32(0)
+  private func encode() -> (bytes: Bytes, checksum: UInt32) {
+    var writer = ByteWriter(magic: Self.magic, capacity: Layout.segmentHeader)
     writer.u16(major)
     writer.u16(minor)
     writer.u32(features.compatible)
@@ -104,6 +92,8 @@ package struct SegmentHeader: Hashable, Sendable {
     writer.u64(firstIndex)
     writer.u64(previousTerm)
     writer.fill(0, count: Layout.segmentHeader - writer.count)
+    let checksum = writer.storeChecksum()
+    return (writer.finish(), checksum)
   }
 
   /// Decodes and validates the header at the start of `bytes`.

@@ -34,16 +34,13 @@ package struct SnapshotFooter: Hashable, Sendable {
   }
 
   package var encoded: Bytes {
-    var writer = ByteWriter(capacity: Self.bytes)
-    writer.u64(Self.magic)
-    writer.u32(0)
+    var writer = ByteWriter(magic: Self.magic, capacity: Self.bytes)
     writer.u32(blocks)
     writer.u64(UInt64(stateBytes))
     writer.u64(UInt64(offset))
     writer.u32(digest)
     writer.u32(0)
-    let checksum = writer.crc32c(12..<Self.bytes)
-    writer.replace(at: 8, with: checksum)
+    writer.storeChecksum()
     return writer.finish()
   }
 

@@ -95,9 +95,7 @@ public struct SnapshotHeader: Hashable, Sendable {
   public var encoded: Bytes {
     precondition(
       configuration.count <= Self.configurationBytesMax, "configuration exceeds the size limit")
-    var writer = ByteWriter(capacity: bytes)
-    writer.u64(Self.magic)
-    writer.u32(0)
+    var writer = ByteWriter(magic: Self.magic, capacity: bytes)
     writer.u16(FormatVersion.major)
     let retained = name.index - boundary.index
     writer.u16(retained == 0 ? FormatVersion.minor : FormatVersion.boundaryMinor)
@@ -112,8 +110,7 @@ public struct SnapshotHeader: Hashable, Sendable {
     writer.u64(retained == 0 ? 0 : boundary.term)
     writer.fill(0, count: Self.fixedBytes - writer.count)
     writer.bytes(configuration.span)
-    let checksum = writer.crc32c(12..<writer.count)
-    writer.replace(at: 8, with: checksum)
+    writer.storeChecksum()
     return writer.finish()
   }
 

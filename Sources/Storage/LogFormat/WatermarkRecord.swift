@@ -54,9 +54,7 @@ package struct WatermarkRecord: Hashable, Sendable {
 
   /// Returns the first sector of the slot. The other sectors never change.
   package func encoded() -> Bytes {
-    var writer = ByteWriter(capacity: Layout.sector)
-    writer.u64(Self.magic)
-    writer.u32(0)
+    var writer = ByteWriter(magic: Self.magic, capacity: Layout.sector)
     writer.u16(FormatVersion.major)
     writer.u16(FormatVersion.watermarkMinor)
     writer.u64(generation)
@@ -70,8 +68,7 @@ package struct WatermarkRecord: Hashable, Sendable {
     writer.u64(commit.index)
     writer.u64(manifestEdit)
     writer.fill(0, count: Layout.sector - writer.count)
-    let checksum = writer.crc32c(12..<Layout.sector)
-    writer.replace(at: 8, with: checksum)
+    writer.storeChecksum()
     return writer.finish()
   }
 

@@ -33,17 +33,13 @@ package struct BootstrapFile: Hashable, Sendable {
 
   var encoded: Bytes {
     let configuration = initialConfiguration?.encoded ?? Bytes()
-    var writer = ByteWriter(capacity: Self.fixedBytes + configuration.count)
-    writer.u64(Self.magic)
-    writer.u32(0)
+    var writer = ByteWriter(magic: Self.magic, capacity: Self.fixedBytes + configuration.count)
     writer.u16(FormatVersion.major)
     writer.u16(FormatVersion.minor)
-    writer.u64(incarnation.high)
-    writer.u64(incarnation.low)
+    writer.uid(incarnation)
     writer.u32(UInt32(configuration.count))
     writer.bytes(configuration.span)
-    let checksum = writer.crc32c(12..<writer.count)
-    writer.replace(at: 8, with: checksum)
+    writer.storeChecksum()
     return writer.finish()
   }
 
@@ -64,7 +60,7 @@ package struct BootstrapFile: Hashable, Sendable {
       throw FormatError(.unsupported, "unsupported format version \(major)", at: 12)
     }
     try reader.skip(2)
-    incarnation = UID(high: try reader.u64(), low: try reader.u64())
+    incarnation = try reader.uid()
     let length = Int(try reader.u32())
     let configuration = try reader.span(length)
     guard reader.remaining == 0 else {
