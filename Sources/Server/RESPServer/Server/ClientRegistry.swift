@@ -1,4 +1,5 @@
 import NIOCore
+import RaftLog
 import Synchronization
 
 /// Tracks the open connections and enforces their shared memory budget.
@@ -18,10 +19,7 @@ final class ClientRegistry: @unchecked Sendable {
   private let guaranteedBytes = Atomic(0)
   private var rateSample: (time: Duration, count: UInt64, rate: Int)?
   private var isShuttingDown = false
-  private let shutdownState = Mutex<
-    (isComplete: Bool, waiters: [CheckedContinuation<Void, Never>])
-  >(
-    (false, []))
+  private let shutdown = Promise<Void, Never>()
 
   /// The number of requests processed since startup, including those of closed connections.
   var requestCount: UInt64 {
@@ -108,23 +106,8 @@ final class ClientRegistry: @unchecked Sendable {
   }
 
   /// Resumes the callers of `waitForShutdown()`. Safe to call from any thread.
-  func completeShutdown() {
-    let waiters = shutdownState.withLock { state in
-      state.isComplete = true
-      defer { state.waiters = [] }
-      return state.waiters
-    }
-    for continuation in waiters { continuation.resume() }
-  }
+  func completeShutdown() { shutdown.complete(.success(())) }
 
   /// Waits until shutdown has begun and all connections have closed. Safe to call from any thread.
-  func waitForShutdown() async {
-    await withCheckedContinuation { continuation in
-      let isComplete = shutdownState.withLock { state in
-        if !state.isComplete { state.waiters.append(continuation) }
-        return state.isComplete
-      }
-      if isComplete { continuation.resume() }
-    }
-  }
+  func waitForShutdown() async { _ = await shutdown.result() }
 }
