@@ -5,14 +5,6 @@ import RaftLogToolSupport
 import Synchronization
 import SystemPackage
 
-#if canImport(Darwin)
-  import Darwin
-#elseif canImport(Musl)
-  import Musl
-#else
-  import Glibc
-#endif
-
 /// A cluster of `raftlog serve` child processes on the loopback interface, for demos and
 /// benchmarks.
 package final class LocalCluster: Sendable {
@@ -108,7 +100,7 @@ package final class LocalCluster: Sendable {
   /// Kills a node with SIGKILL and waits for it to exit.
   package func kill(_ node: Int) throws {
     let process = nodes.withLock { $0.processes.removeValue(forKey: node) }
-    process?.send(SIGKILL)
+    process?.forceExit()
     _ = try process?.wait()
   }
 
@@ -119,7 +111,7 @@ package final class LocalCluster: Sendable {
       defer { nodes.processes = [:] }
       return nodes.processes
     }
-    for process in processes.values { process.send(SIGKILL) }
+    for process in processes.values { process.forceExit() }
     for process in processes.values { _ = try? process.wait() }
   }
 
@@ -128,7 +120,7 @@ package final class LocalCluster: Sendable {
   /// - Throws: `UncleanExit`, after all nodes have exited, if any node did not exit with status 0.
   package func stop() throws {
     let processes = nodes.withLock { $0.processes }
-    for process in processes.values { process.send(SIGTERM) }
+    for process in processes.values { process.requestExit() }
     var failure: UncleanExit?
     for (node, process) in processes {
       let termination = try process.wait()

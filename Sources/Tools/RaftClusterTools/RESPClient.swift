@@ -124,14 +124,7 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
     }
     guard !commands.isEmpty else { return promise.succeed([]) }
     var output = ByteBuffer()
-    for command in commands {
-      output.writeString("*\(command.count)\r\n")
-      for argument in command {
-        output.writeString("$\(argument.count)\r\n")
-        output.writeBytes(argument)
-        output.writeString("\r\n")
-      }
-    }
+    for command in commands { output.writeCommand(command) }
     pending.append(PendingRequest(remainingReplies: commands.count, promise: promise))
     if replyTimer == nil { resetTimer(channel) }
     channel.writeAndFlush(output, promise: nil)
@@ -184,5 +177,17 @@ private final class ReplyHandler: ChannelInboundHandler, @unchecked Sendable {
   func errorCaught(context: ChannelHandlerContext, error: any Error) {
     tlsFailure = tlsFailure ?? error as? TLSFailure
     context.close(promise: nil)
+  }
+}
+
+extension ByteBuffer {
+  /// Appends a command as an array of bulk strings.
+  package mutating func writeCommand(_ arguments: [[UInt8]]) {
+    writeString("*\(arguments.count)\r\n")
+    for argument in arguments {
+      writeString("$\(argument.count)\r\n")
+      writeBytes(argument)
+      writeString("\r\n")
+    }
   }
 }

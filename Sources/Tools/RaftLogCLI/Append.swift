@@ -5,7 +5,7 @@ import LogStorage
 import RaftLogToolSupport
 
 /// The `raftlog append` command.
-struct Append: ParsableCommand {
+struct Append: RaftlogCommand {
   static let configuration = CommandConfiguration(
     abstract: "Appends each line of standard input as an entry.",
     discussion: """
@@ -50,21 +50,19 @@ struct Append: ParsableCommand {
     }
   }
 
-  func run() throws {
-    try runCommand {
-      let input = try StandardInput()
-      let interruption = InterruptHandler(stopping: input)
-      let log = try open()
-      log.reportRecovery()
-      var session = AppendSession(log, input, acks: acks, limit: maxEntryBytes)
-      try session.run()
-      if let signal = interruption.signal {
-        StandardError.line(
-          "raftlog: interrupted by signal \(signal); all complete lines read so far were appended")
-        Program.terminate(signal: signal)
-      }
-      return .clean
+  func execute() throws -> ExitStatus {
+    let input = try StandardInput()
+    let interruption = InterruptHandler(stopping: input)
+    let log = try open()
+    log.reportRecovery()
+    var session = AppendSession(log, input, acks: acks, limit: maxEntryBytes)
+    try session.run()
+    if let signal = interruption.signal {
+      StandardError.line(
+        "raftlog: interrupted by signal \(signal); all complete lines read so far were appended")
+      Program.terminate(signal: signal)
     }
+    return .clean
   }
 
   private func open() throws -> SegmentedLog {

@@ -30,13 +30,8 @@ struct AppendSession {
   }
 
   mutating func run() throws {
-    var failure: (any Error)?
-    do {
-      try readInput()
-    } catch {
-      failure = error
-    }
-    try finish(after: failure)
+    let outcome = Result { try readInput() }
+    try finish(after: outcome.failure)
   }
 
   private mutating func readInput() throws {
@@ -99,8 +94,7 @@ struct AppendSession {
   }
 
   private func printSummary(_ summary: Acknowledger.Summary, syncs: Int) {
-    let elapsed = (ContinuousClock.now - start).components
-    let seconds = Double(elapsed.seconds) + Double(elapsed.attoseconds) / 1e18
+    let seconds = (ContinuousClock.now - start) / .seconds(1)
     StandardError.line(
       TextFormat.ungroupedCount(summary.entries, "entry", "entries") + ", "
         + TextFormat.ungroupedCount(summary.bytes, "byte", "bytes")

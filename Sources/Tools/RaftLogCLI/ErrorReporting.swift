@@ -7,12 +7,20 @@ import LogStorage
 import RaftLog
 import RaftLogToolSupport
 
+/// A subcommand that returns an exit status, and whose errors are printed to standard error.
+protocol RaftlogCommand: ParsableCommand {
+  func execute() throws -> ExitStatus
+}
+
+extension RaftlogCommand {
+  func run() throws {
+    try runCommand(execute) { for line in $0 { StandardError.line(line) } }
+  }
+}
+
 /// Runs a command's body. Passes the lines of any error to `write`, and throws `ExitCode` if the
 /// exit status is nonzero.
-func runCommand(
-  _ body: () throws -> ExitStatus,
-  reportingWith write: ([String]) -> Void = { for line in $0 { StandardError.line(line) } }
-) throws {
+func runCommand(_ body: () throws -> ExitStatus, reportingWith write: ([String]) -> Void) throws {
   let status: ExitStatus
   do {
     status = try body()

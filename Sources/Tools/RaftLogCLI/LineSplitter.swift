@@ -22,7 +22,6 @@ struct LineTooLong: Error {
 struct LineSplitter {
   private let limit: Int
   private var partialLine: [UInt8] = []
-  private var hasPartialLine = false
   /// The number of lines returned so far.
   private(set) var lineCount: UInt64 = 0
 
@@ -36,9 +35,8 @@ struct LineSplitter {
     while let end = Self.firstLF(in: chunk, from: start) {
       let fragment = chunk[start..<end]
       guard partialLine.count + fragment.count <= limit else { return (lines, lineTooLongError()) }
-      lines.append(hasPartialLine ? Bytes(partialLine + fragment.array) : fragment)
+      lines.append(partialLine.isEmpty ? fragment : Bytes(partialLine + fragment.array))
       partialLine = []
-      hasPartialLine = false
       lineCount += 1
       start = end + 1
     }
@@ -46,17 +44,15 @@ struct LineSplitter {
       let fragment = chunk[start..<chunk.count]
       guard partialLine.count + fragment.count <= limit else { return (lines, lineTooLongError()) }
       partialLine += fragment.array
-      hasPartialLine = true
     }
     return (lines, nil)
   }
 
   /// Returns the final line if the input did not end with LF.
   mutating func finish() -> Bytes? {
-    guard hasPartialLine else { return nil }
-    hasPartialLine = false
+    guard !partialLine.isEmpty else { return nil }
     lineCount += 1
-    return Bytes(partialLine)
+    return Bytes(exchange(&partialLine, with: []))
   }
 
   private func lineTooLongError() -> LineTooLong { LineTooLong(line: lineCount + 1, limit: limit) }

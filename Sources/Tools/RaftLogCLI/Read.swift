@@ -8,7 +8,7 @@ import RaftLogToolSupport
 ///
 /// Only entries with valid checksums are printed. If a requested entry cannot be read, the command
 /// reports the problem on standard error or through the exit status.
-struct Read: ParsableCommand {
+struct Read: RaftlogCommand {
   static let configuration = CommandConfiguration(
     abstract: "Prints the payload of each entry on its own line.",
     discussion: """
@@ -26,11 +26,7 @@ struct Read: ParsableCommand {
   @Flag(help: "Print one JSON object per entry, with index, term, kind, crc and base64 payload.")
   var json = false
 
-  func run() throws {
-    try runCommand { try read() }
-  }
-
-  private func read() throws -> ExitStatus {
+  func execute() throws -> ExitStatus {
     let directory = try open()
     let scan = try scanDirectory(directory)
     let diagnosis = scan.diagnosis

@@ -4,7 +4,7 @@ import LogStorage
 import RaftLogToolSupport
 
 /// The `raftlog trim` command.
-struct Trim: ParsableCommand {
+struct Trim: RaftlogCommand {
   static let configuration = CommandConfiguration(
     abstract: "Permanently deletes all entries up to and including an index.",
     discussion: """
@@ -20,19 +20,17 @@ struct Trim: ParsableCommand {
   @Option(help: .init("The last entry to DELETE. Later entries are kept.", valueName: "index"))
   var through: UInt64
 
-  func run() throws {
+  func execute() throws -> ExitStatus {
     let through = through
-    try runCommand {
-      try withExistingLog(data) { log in
-        try await log.trim(before: min(through, .max - 1) + 1)
-        StandardError.line("the log begins at entry \(log.firstIndex)")
-      }
+    return try withExistingLog(data) { log in
+      try await log.trim(before: min(through, .max - 1) + 1)
+      StandardError.line("the log begins at entry \(log.firstIndex)")
     }
   }
 }
 
 /// The `raftlog truncate` command.
-struct Truncate: ParsableCommand {
+struct Truncate: RaftlogCommand {
   static let configuration = CommandConfiguration(
     abstract: "Permanently deletes all entries after an index.",
     discussion: """
@@ -48,13 +46,11 @@ struct Truncate: ParsableCommand {
   @Option(help: .init("The last entry to KEEP. Later entries are deleted.", valueName: "index"))
   var after: UInt64
 
-  func run() throws {
+  func execute() throws -> ExitStatus {
     let after = after
-    try runCommand {
-      try withExistingLog(data) { log in
-        try await log.truncate(after: after)
-        StandardError.line("the log ends at entry \(log.appendedIndex)")
-      }
+    return try withExistingLog(data) { log in
+      try await log.truncate(after: after)
+      StandardError.line("the log ends at entry \(log.appendedIndex)")
     }
   }
 }

@@ -5,14 +5,6 @@ import LogRecovery
 import RaftLogToolSupport
 import SystemPackage
 
-#if canImport(Darwin)
-  import Darwin
-#elseif canImport(Musl)
-  import Musl
-#else
-  import Glibc
-#endif
-
 /// The `walinspect salvage` command.
 ///
 /// Every exported entry has passed its checksum, and every range known to be missing is reported.
@@ -235,7 +227,7 @@ struct Salvage: InspectCommand {
   private static func finish(_ file: FileDescriptor, name: String) throws {
     guard fullSync(file.rawValue) == 0 else {
       throw CommandFailure(
-        .ioError, "cannot sync \(name): \(Errno(rawValue: errno)); it may be incomplete")
+        .ioError, "cannot sync \(name): \(SystemError.last); it may be incomplete")
     }
     do {
       try file.close()

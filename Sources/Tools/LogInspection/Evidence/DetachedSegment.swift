@@ -84,7 +84,7 @@ struct DetachedSegment {
     let trailer = try file.readTolerantly(16, at: max(fileBytes - 16, 0)).bytes
     let footerOffset = try? SegmentFooter.offset(trailer: trailer.span)
     if let footerOffset, footerOffset < fileBytes,
-      let footer = try footer(in: file, at: footerOffset).validFooter()
+      case .valid(let footer) = try footer(in: file, at: footerOffset)
     {
       end = SegmentEnd(
         ordinal: footer.lastOrdinal, offset: footer.offset, index: footer.lastIndex,
@@ -123,10 +123,6 @@ struct DetachedSegment {
     case none
 
     var isPresent: Bool { if case .none = self { false } else { true } }
-
-    func validFooter() -> SegmentFooter? {
-      if case .valid(let footer) = self { footer } else { nil }
-    }
   }
 
   private func footer(in file: any StorageFile, at offset: Int) throws -> FooterProbe {

@@ -58,8 +58,6 @@ struct ExtentMap: Hashable, Sendable {
   private(set) var extents: [Extent] = []
   private(set) var bytes = 0
 
-  init() {}
-
   mutating func append(_ kind: ExtentKind, _ bytes: Int) {
     guard bytes > 0 else { return }
     self.bytes += bytes

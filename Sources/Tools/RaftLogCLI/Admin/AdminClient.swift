@@ -66,6 +66,8 @@ struct AdminClient: Sendable {
   private let login: [String]?
   private let tls: ClientTLS?
 
+  static let unexpectedReply = "unexpected reply; the server may not be a raftlog node"
+
   init(_ options: ConnectionOptions) throws {
     nodes = options.addresses.map { PeerAddress(id: 0, host: $0.host, port: $0.port) }
     let environment = ConfigReader(
@@ -183,11 +185,10 @@ struct AdminClient: Sendable {
   }
 
   private static func parseStatus(_ reply: Reply) throws(ClientError) -> StatusFields {
-    switch reply {
-    case .bulk(let text): return StatusFields(parsing: String(decoding: text, as: UTF8.self))
-    case .error(let reason): throw ClientError(reason)
-    default: throw ClientError("unexpected reply; the server may not be a raftlog node")
+    guard case .bulk(let text) = reply else {
+      throw ClientError(reply.errorMessage ?? unexpectedReply)
     }
+    return StatusFields(parsing: String(decoding: text, as: UTF8.self))
   }
 }
 

@@ -11,7 +11,7 @@ import RaftLogToolSupport
 #endif
 
 /// The `raftlog backup` command.
-struct BackupCommand: ParsableCommand {
+struct BackupCommand: RaftlogCommand {
   static let configuration = CommandConfiguration(
     commandName: "backup",
     abstract: "Copies a cluster node's or a standalone log's data to an archive.",
@@ -42,33 +42,28 @@ struct BackupCommand: ParsableCommand {
     }
   }
 
-  func run() throws {
-    try runCommand {
-      let archive = try Archive(url: to, outside: data.path)
-      let progress = ProgressLine("backing up")
-      let backup = try archive.backUp(dataDirectory: data.path, progress: progress.show(fraction:))
-      progress.clear()
-      var catalog = backup.catalog
-      var output = Output.standard
-      if let ended = backup.endedHistory {
-        try output.line(
-          "The log was truncated or has no entries in common with history \(ended), so this is a "
-            + "full backup in a new history.")
-      }
-      try output.line(
-        "Backed up \(catalog.history.label) through index \(backup.lastIndex): "
-          + "added \(backup.added.summary).")
-      try output.flush()
-      if let age = TimeSpan(retention)?.duration {
-        let now = Archive.now
-        try archive.prune(&catalog, before: now - min(now, UInt64(age / .milliseconds(1))))
-        let pruned = Set(backup.catalog.objects).subtracting(catalog.objects)
-        try output.line("Pruned \(pruned.summary).")
-      }
-      for line in catalog.summary { try output.line(line) }
-      try output.flush()
-      return .clean
+  func execute() throws -> ExitStatus {
+    let archive = try Archive(url: to, outside: data.path)
+    let progress = ProgressLine("backing up")
+    let backup = try archive.backUp(dataDirectory: data.path, progress: progress.show(fraction:))
+    progress.clear()
+    var catalog = backup.catalog
+    if let ended = backup.endedHistory {
+      try StandardOutput.line(
+        "The log was truncated or has no entries in common with history \(ended), so this is a "
+          + "full backup in a new history.")
     }
+    try StandardOutput.line(
+      "Backed up \(catalog.history.label) through index \(backup.lastIndex): "
+        + "added \(backup.added.summary).")
+    if let age = TimeSpan(retention)?.duration {
+      let now = Archive.now
+      try archive.prune(&catalog, before: now - min(now, UInt64(age / .milliseconds(1))))
+      let pruned = Set(backup.catalog.objects).subtracting(catalog.objects)
+      try StandardOutput.line("Pruned \(pruned.summary).")
+    }
+    for line in catalog.summary { try StandardOutput.line(line) }
+    return .clean
   }
 }
 

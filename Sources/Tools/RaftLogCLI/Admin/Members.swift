@@ -21,33 +21,31 @@ struct Members: ParsableCommand {
     subcommands: [List.self, Add.self, Replace.self, Promote.self, Remove.self],
     defaultSubcommand: List.self)
 
-  struct List: ParsableCommand {
+  struct List: RaftlogCommand {
     static let configuration = CommandConfiguration(abstract: "Lists the members.")
 
     @OptionGroup var connection: ConnectionOptions
 
-    func run() throws {
-      try runCommand {
-        let members = try MembershipSession(connection).members()
-        var rows = [["NODE", "ADDRESS", "SUFFRAGE", "LAG", "CLIENT"]]
-        for (id, fields) in members {
-          let lag = fields["responsive"] == "no" ? "not responding" : fields["lag"] ?? "leader"
-          let cells = ["\(id)", fields["address"], fields["suffrage"], lag, fields["client"]]
-          rows.append(cells.map { $0 ?? "-" })
-        }
-        let widths = rows[0].indices.map { column in rows.map { $0[column].count }.max() ?? 0 }
-        var output = Output.standard
-        for row in rows {
-          try output.line(
-            zip(row, widths).map { $0.padded($1) }.joined(separator: "  ").withoutTrailingSpaces)
-        }
-        try output.flush()
-        return .clean
+    func execute() throws -> ExitStatus {
+      let members = try MembershipSession(connection).members()
+      var rows = [["NODE", "ADDRESS", "SUFFRAGE", "LAG", "CLIENT"]]
+      for (id, fields) in members {
+        let lag = fields["responsive"] == "no" ? "not responding" : fields["lag"] ?? "leader"
+        let cells = ["\(id)", fields["address"], fields["suffrage"], lag, fields["client"]]
+        rows.append(cells.map { $0 ?? "-" })
       }
+      let widths = rows[0].indices.map { column in rows.map { $0[column].count }.max() ?? 0 }
+      var output = Output.standard
+      for row in rows {
+        try output.line(
+          zip(row, widths).map { $0.padded($1) }.joined(separator: "  ").withoutTrailingSpaces)
+      }
+      try output.flush()
+      return .clean
     }
   }
 
-  struct Add: ParsableCommand {
+  struct Add: RaftlogCommand {
     static let configuration = CommandConfiguration(
       abstract: "Adds a node and, without --learner, waits until it is a voter.")
 
@@ -59,18 +57,16 @@ struct Members: ParsableCommand {
 
     @OptionGroup var connection: ConnectionOptions
 
-    func run() throws {
-      try runCommand {
-        let session = try MembershipSession(connection)
-        let command = ["RAFT", "ADD", "\(node.id)", node.address] + (learner ? ["LEARNER"] : [])
-        try session.submit(command)
-        if !learner { try session.waitUntilVoter(node.id) }
-        return .clean
-      }
+    func execute() throws -> ExitStatus {
+      let session = try MembershipSession(connection)
+      let command = ["RAFT", "ADD", "\(node.id)", node.address] + (learner ? ["LEARNER"] : [])
+      try session.submit(command)
+      if !learner { try session.waitUntilVoter(node.id) }
+      return .clean
     }
   }
 
-  struct Replace: ParsableCommand {
+  struct Replace: RaftlogCommand {
     static let configuration = CommandConfiguration(
       abstract: "Replaces a member with a new node and waits for completion.")
 
@@ -82,17 +78,15 @@ struct Members: ParsableCommand {
 
     @OptionGroup var connection: ConnectionOptions
 
-    func run() throws {
-      try runCommand {
-        let session = try MembershipSession(connection)
-        try session.submit(["RAFT", "REPLACE", "\(old)", "\(node.id)", node.address])
-        try session.waitUntilVoter(node.id)
-        return .clean
-      }
+    func execute() throws -> ExitStatus {
+      let session = try MembershipSession(connection)
+      try session.submit(["RAFT", "REPLACE", "\(old)", "\(node.id)", node.address])
+      try session.waitUntilVoter(node.id)
+      return .clean
     }
   }
 
-  struct Promote: ParsableCommand {
+  struct Promote: RaftlogCommand {
     static let configuration = CommandConfiguration(
       abstract: "Promotes a learner to voter and waits for completion.")
 
@@ -101,17 +95,15 @@ struct Members: ParsableCommand {
 
     @OptionGroup var connection: ConnectionOptions
 
-    func run() throws {
-      try runCommand {
-        let session = try MembershipSession(connection)
-        try session.submit(["RAFT", "PROMOTE", "\(id)"])
-        try session.waitUntilVoter(id)
-        return .clean
-      }
+    func execute() throws -> ExitStatus {
+      let session = try MembershipSession(connection)
+      try session.submit(["RAFT", "PROMOTE", "\(id)"])
+      try session.waitUntilVoter(id)
+      return .clean
     }
   }
 
-  struct Remove: ParsableCommand {
+  struct Remove: RaftlogCommand {
     static let configuration = CommandConfiguration(
       abstract: "Removes a member from the cluster. Stop its process afterwards.")
 
@@ -120,11 +112,9 @@ struct Members: ParsableCommand {
 
     @OptionGroup var connection: ConnectionOptions
 
-    func run() throws {
-      try runCommand {
-        try MembershipSession(connection).submit(["RAFT", "REMOVE", "\(id)"])
-        return .clean
-      }
+    func execute() throws -> ExitStatus {
+      try MembershipSession(connection).submit(["RAFT", "REMOVE", "\(id)"])
+      return .clean
     }
   }
 }

@@ -14,7 +14,7 @@ import SystemPackage
 /// The `raftlog recover-quorum` command.
 ///
 /// The source log is never modified, and the new one is written in a `StagedDirectory`.
-struct RecoverQuorum: ParsableCommand {
+struct RecoverQuorum: RaftlogCommand {
   static let configuration = CommandConfiguration(
     commandName: "recover-quorum",
     abstract: "Creates a new cluster from one surviving node after permanent quorum loss. "
@@ -76,53 +76,51 @@ struct RecoverQuorum: ParsableCommand {
     if into == "" { throw ValidationError("--into must not be empty.") }
   }
 
-  func run() throws {
-    try runCommand {
-      let directory = try POSIXDirectory(path: data.path)
-      guard try !directory.isLocked() else {
-        throw CommandFailure(.locked, "\(data.path) is locked; stop the node first")
-      }
-      let lock = into == nil ? nil : try Self.lock(directory)
-      defer { lock?.release() }
-      let recovery = try QuorumRecovery(from: directory)
-      let member = try findMember(in: recovery)
-      printSummary(recovery, member)
-      let losses = [recovery.retainedLoss, recovery.loss].compactMap(\.self)
-      let acceptOptions = losses.map { " --accept-loss \($0.argumentValue)" }.joined()
-      guard let into else {
-        var options = "--into DIRECTORY"
-        if member == nil { options += " --id ID --address HOST:PORT" }
-        options += acceptOptions
-        print("Dry run: nothing was changed. Add \(options) to create the new cluster.")
-        return .clean
-      }
-      guard let id = id ?? member?.id, let peerAddress = address ?? member?.address else {
-        throw CommandFailure(
-          .usage, "\(data.path) no longer records the node's ID and address; add --id and --address"
-        )
-      }
-      if !acceptLoss.map(\.loss).cover(losses) {
-        let loss = losses.map(\.description).joined(separator: " and ")
-        throw CommandFailure(
-          .corrupt,
-          "nothing was created because the new cluster would discard \(loss); recover from "
-            + "another member, or retry with\(acceptOptions)")
-      }
-      let target = FilePath(into).lexicallyNormalized().string
-      let group = try StagedDirectory(path: target).publish { staging in
-        try writeLog(recovery, id, at: peerAddress, in: staging)
-      }
-      print(
-        """
-        Created cluster \(group) in \(target).
-        Start the node with this command, adding any other options that it had before:
-          raftlog serve --id \(id) --data \(target) --peers \(id)=\(peerAddress) --client HOST:PORT
-        Replace HOST:PORT with the node's client address.
-        Start further nodes with empty directories and --join \(peerAddress),
-        then add them with `raftlog members add`.
-        """)
+  func execute() throws -> ExitStatus {
+    let directory = try POSIXDirectory(path: data.path)
+    guard try !directory.isLocked() else {
+      throw CommandFailure(.locked, "\(data.path) is locked; stop the node first")
+    }
+    let lock = into == nil ? nil : try Self.lock(directory)
+    defer { lock?.release() }
+    let recovery = try QuorumRecovery(from: directory)
+    let member = try findMember(in: recovery)
+    printSummary(recovery, member)
+    let losses = [recovery.retainedLoss, recovery.loss].compactMap(\.self)
+    let acceptOptions = losses.map { " --accept-loss \($0.argumentValue)" }.joined()
+    guard let into else {
+      var options = "--into DIRECTORY"
+      if member == nil { options += " --id ID --address HOST:PORT" }
+      options += acceptOptions
+      print("Dry run: nothing was changed. Add \(options) to create the new cluster.")
       return .clean
     }
+    guard let id = id ?? member?.id, let peerAddress = address ?? member?.address else {
+      throw CommandFailure(
+        .usage, "\(data.path) no longer records the node's ID and address; add --id and --address"
+      )
+    }
+    if !acceptLoss.map(\.loss).cover(losses) {
+      let loss = losses.map(\.description).joined(separator: " and ")
+      throw CommandFailure(
+        .corrupt,
+        "nothing was created because the new cluster would discard \(loss); recover from "
+          + "another member, or retry with\(acceptOptions)")
+    }
+    let target = FilePath(into).lexicallyNormalized().string
+    let group = try StagedDirectory(path: target).publish { staging in
+      try writeLog(recovery, id, at: peerAddress, in: staging)
+    }
+    print(
+      """
+      Created cluster \(group) in \(target).
+      Start the node with this command, adding any other options that it had before:
+        raftlog serve --id \(id) --data \(target) --peers \(id)=\(peerAddress) --client HOST:PORT
+      Replace HOST:PORT with the node's client address.
+      Start further nodes with empty directories and --join \(peerAddress),
+      then add them with `raftlog members add`.
+      """)
+    return .clean
   }
 
   /// Locks the directory against writers. Returns `nil` on a read-only file system, such as a

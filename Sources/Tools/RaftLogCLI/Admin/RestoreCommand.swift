@@ -12,7 +12,7 @@ import RaftLogToolSupport
 #endif
 
 /// The `raftlog restore` command.
-struct RestoreCommand: ParsableCommand {
+struct RestoreCommand: RaftlogCommand {
   static let configuration = CommandConfiguration(
     commandName: "restore",
     abstract: "Creates a new single-node cluster or a standalone log from an archive.",
@@ -74,47 +74,43 @@ struct RestoreCommand: ParsableCommand {
     }
   }
 
-  func run() throws {
-    try runCommand {
-      let archive = try Archive(url: from)
-      let catalog = try archive.catalog(history.value)
-      let isServer = try archive.holdsKeyspace(catalog)
-      var restore = Restore(from: archive, catalog: catalog)
-      (restore.id, restore.address) = (id, address)
-      if isServer { restore.finalCommand = SessionReset(time: Archive.now).encoded }
-      if let toIndex { restore.index = toIndex }
-      if let time {
-        let timestamp = { (entry: Entry) in
-          entry.kind == .data ? Transaction.time(of: entry.payload) : nil
-        }
-        restore.index = try archive.index(
-          at: time, in: catalog, timestamp: isServer ? timestamp : nil)
+  func execute() throws -> ExitStatus {
+    let archive = try Archive(url: from)
+    let catalog = try archive.catalog(history.value)
+    let isServer = try archive.holdsKeyspace(catalog)
+    var restore = Restore(from: archive, catalog: catalog)
+    (restore.id, restore.address) = (id, address)
+    if isServer { restore.finalCommand = SessionReset(time: Archive.now).encoded }
+    if let toIndex { restore.index = toIndex }
+    if let time {
+      let timestamp = { (entry: Entry) in
+        entry.kind == .data ? Transaction.time(of: entry.payload) : nil
       }
-      if history.value == nil, catalog.history.timeline > 1 {
-        StandardError.line(
-          "Using the newest history. `walinspect ls` lists the others, for --history."
-        )
-      }
-      let progress = ProgressLine("restoring")
-      let group = try restore.run(dataDirectory: data.path, progress: progress.show(fraction:))
-      progress.clear()
-      var output = Output.standard
-      try output.line(
-        "Restored \(catalog.history.label) through index \(restore.index) into \(data.path).")
-      if catalog.history.isCluster {
-        try output.line(
-          """
-          The new cluster is \(group).
-          Start its node with this command, or your application with the same ID and peer:
-            raftlog serve --id \(id) --data \(data.path) --peers \(id)=\(address) --client HOST:PORT
-          Replace HOST:PORT with the node's client address.
-          Start further nodes with empty directories and --join \(address),
-          then add them with `raftlog members add`.
-          The new cluster cannot write to this archive. Give --archive a new location.
-          """)
-      }
-      try output.flush()
-      return .clean
+      restore.index = try archive.index(
+        at: time, in: catalog, timestamp: isServer ? timestamp : nil)
     }
+    if history.value == nil, catalog.history.timeline > 1 {
+      StandardError.line(
+        "Using the newest history. `walinspect ls` lists the others, for --history."
+      )
+    }
+    let progress = ProgressLine("restoring")
+    let group = try restore.run(dataDirectory: data.path, progress: progress.show(fraction:))
+    progress.clear()
+    try StandardOutput.line(
+      "Restored \(catalog.history.label) through index \(restore.index) into \(data.path).")
+    if catalog.history.isCluster {
+      try StandardOutput.line(
+        """
+        The new cluster is \(group).
+        Start its node with this command, or your application with the same ID and peer:
+          raftlog serve --id \(id) --data \(data.path) --peers \(id)=\(address) --client HOST:PORT
+        Replace HOST:PORT with the node's client address.
+        Start further nodes with empty directories and --join \(address),
+        then add them with `raftlog members add`.
+        The new cluster cannot write to this archive. Give --archive a new location.
+        """)
+    }
+    return .clean
   }
 }

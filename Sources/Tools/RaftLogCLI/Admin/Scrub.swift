@@ -5,7 +5,7 @@ import RaftLog
 import RaftLogToolSupport
 
 /// The `raftlog scrub` command.
-struct Scrub: ParsableCommand {
+struct Scrub: RaftlogCommand {
   static let configuration = CommandConfiguration(
     abstract: "Verifies the logs of running nodes and repairs corruption.",
     discussion: """
@@ -21,44 +21,37 @@ struct Scrub: ParsableCommand {
 
   @OptionGroup var connection: ConnectionOptions
 
-  func run() throws {
-    try runCommand {
-      let client = try AdminClient(connection)
-      var output = Output.standard
-      var allIntact = true
-      for node in client.nodes {
-        let name = node.address
-        let reply = try blocking { () async throws(ClientError) in
-          do throws(ClientError) {
-            return try await client.send(["RAFT", "SCRUB"], to: node, timeout: nil)
-          } catch {
-            throw client.addingTLSHint(to: error)
-          }
+  func execute() throws -> ExitStatus {
+    let client = try AdminClient(connection)
+    var allIntact = true
+    for node in client.nodes {
+      let name = node.address
+      let reply = try blocking { () async throws(ClientError) in
+        do throws(ClientError) {
+          return try await client.send(["RAFT", "SCRUB"], to: node, timeout: nil)
+        } catch {
+          throw client.addingTLSHint(to: error)
         }
-        guard case .array(let counts) = reply, counts.count == 2,
-          case .integer(let segments) = counts[0], case .integer(let repaired) = counts[1]
-        else {
-          allIntact = false
-          try output.line("\(name)  \(reply.errorMessage)")
-          try output.flush()
-          continue
-        }
-        let summary =
-          repaired == 0
-          ? "no corruption found"
-          : "repaired \(TextFormat.count(repaired, "corrupt file", "corrupt files"))"
-        try output.line(
-          "\(name)  \(TextFormat.count(Int(segments), "segment", "segments")): \(summary)")
-        try output.flush()
       }
-      return allIntact ? .clean : .corrupt
+      guard case .array(let counts) = reply, counts.count == 2,
+        case .integer(let segments) = counts[0], case .integer(let repaired) = counts[1]
+      else {
+        allIntact = false
+        try StandardOutput.line("\(name)  \(reply.errorMessage ?? AdminClient.unexpectedReply)")
+        continue
+      }
+      let summary =
+        repaired == 0
+        ? "no corruption found"
+        : "repaired \(TextFormat.count(repaired, "corrupt file", "corrupt files"))"
+      try StandardOutput.line(
+        "\(name)  \(TextFormat.count(Int(segments), "segment", "segments")): \(summary)")
     }
+    return allIntact ? .clean : .corrupt
   }
 }
 
 extension Reply {
-  fileprivate var errorMessage: String {
-    if case .error(let reason) = self { return reason }
-    return "unexpected reply; the server may not be a raftlog node"
-  }
+  /// The text of an error reply, or `nil` for any other reply.
+  var errorMessage: String? { if case .error(let text) = self { text } else { nil } }
 }

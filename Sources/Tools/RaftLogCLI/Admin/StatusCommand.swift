@@ -8,7 +8,7 @@ import RaftLogToolSupport
 import RaftTransport
 
 /// The `raftlog status` command.
-struct StatusCommand: ParsableCommand {
+struct StatusCommand: RaftlogCommand {
   static let configuration = CommandConfiguration(
     commandName: "status",
     abstract: "Shows the status of each node in a cluster.",
@@ -40,23 +40,17 @@ struct StatusCommand: ParsableCommand {
   @Flag(help: "Refresh every second until interrupted.")
   var watch = false
 
-  func run() throws {
-    try runCommand {
-      let client = try AdminClient(connection)
-      let terminal = Terminal.output
-      while true {
-        let nodes = blocking { await client.fetchStatuses() }
-        let table = StatusTable(nodes)
-        var output = Output.standard
-        // Clear the screen in the same write as the table, to avoid flicker.
-        let clearScreen = watch && terminal.isTerminal ? "\u{1B}[H\u{1B}[J" : ""
-        for (i, line) in table.lines(terminal).enumerated() {
-          try output.line(i == 0 ? clearScreen + line : line)
-        }
-        try output.flush()
-        guard watch else { return table.exitStatus }
-        Pause.milliseconds(1000)
-      }
+  func execute() throws -> ExitStatus {
+    let client = try AdminClient(connection)
+    let terminal = Terminal.output
+    while true {
+      let nodes = blocking { await client.fetchStatuses() }
+      let table = StatusTable(nodes)
+      // Clear the screen in the same write as the table, to avoid flicker.
+      let clearScreen = watch && terminal.isTerminal ? "\u{1B}[H\u{1B}[J" : ""
+      try StandardOutput.line(clearScreen + table.lines(terminal).joined(separator: "\n"))
+      guard watch else { return table.exitStatus }
+      Pause.milliseconds(1000)
     }
   }
 }

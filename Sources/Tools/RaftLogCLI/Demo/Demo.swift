@@ -5,7 +5,7 @@ import RaftClusterTools
 import RaftLogToolSupport
 
 /// The `raftlog demo` command.
-struct Demo: ParsableCommand {
+struct Demo: RaftlogCommand {
   static let configuration = CommandConfiguration(
     abstract: "Starts a local cluster, kills its leader under load, and verifies the data.",
     discussion: """
@@ -40,33 +40,29 @@ struct Demo: ParsableCommand {
     }
   }
 
-  func run() throws {
-    try runCommand {
-      let lines = try DemoInput(path: input, count: entries)
-      // Block the signals before any other thread starts, so that all threads inherit the mask.
-      let signals = SignalSet.termination
-      signals.block()
-      let path = try DirectoryTree.makeTemporary("raftlog-demo")
-      defer { if !keep { DirectoryTree.remove(path) } }
-      let cluster = try LocalCluster(count: nodes, in: path)
-      defer { cluster.killAll() }
-      _ = BlockingThread.start {
-        let signal = signals.wait()
-        cluster.killAll()
-        if !keep { DirectoryTree.remove(path) }
-        Program.terminate(signal: signal)
-      }
-      var output = Output.standard
-      if !json {
-        try output.line("\(TextFormat.count(nodes, "node", "nodes")) on 127.0.0.1, in \(path)")
-        try output.flush()
-      }
-      var report = try blocking { try await DemoRun(cluster, lines).run() }
-      report.logDifference = try difference(in: cluster)
-      try output.line(json ? report.json : report.table)
-      try output.flush()
-      return report.isSuccess ? .clean : .corrupt
+  func execute() throws -> ExitStatus {
+    let lines = try DemoInput(path: input, count: entries)
+    // Block the signals before any other thread starts, so that all threads inherit the mask.
+    let signals = SignalSet.termination
+    signals.block()
+    let path = try DirectoryTree.makeTemporary("raftlog-demo")
+    defer { if !keep { DirectoryTree.remove(path) } }
+    let cluster = try LocalCluster(count: nodes, in: path)
+    defer { cluster.killAll() }
+    _ = BlockingThread.start {
+      let signal = signals.wait()
+      cluster.killAll()
+      if !keep { DirectoryTree.remove(path) }
+      Program.terminate(signal: signal)
     }
+    if !json {
+      try StandardOutput.line(
+        "\(TextFormat.count(nodes, "node", "nodes")) on 127.0.0.1, in \(path)")
+    }
+    var report = try blocking { try await DemoRun(cluster, lines).run() }
+    report.logDifference = try difference(in: cluster)
+    try StandardOutput.line(json ? report.json : report.table)
+    return report.isSuccess ? .clean : .corrupt
   }
 
   /// Shuts down all nodes and compares their logs. Returns the text to report for a mismatch or an

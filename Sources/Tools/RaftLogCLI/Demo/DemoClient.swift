@@ -84,7 +84,3 @@ struct DemoClient {
 extension DemoClient.Command {
   init(arguments: String...) { self = arguments.map { [UInt8]($0.utf8) } }
 }
-
-extension Reply {
-  fileprivate var errorMessage: String? { if case .error(let text) = self { text } else { nil } }
-}

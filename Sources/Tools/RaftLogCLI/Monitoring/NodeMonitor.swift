@@ -12,15 +12,9 @@ import RaftNode
 /// - `/status` returns the node's status as JSON.
 /// - `/` returns the status page, which polls `/status` every second.
 package struct NodeMonitor: Sendable {
-  private let node: ClusterNode
-  private let metrics: MetricsRegistry
-  private let streams: StreamMonitor
-
-  init(_ node: ClusterNode, _ metrics: MetricsRegistry, _ streams: StreamMonitor) {
-    self.node = node
-    self.metrics = metrics
-    self.streams = streams
-  }
+  let node: ClusterNode
+  let metrics: MetricsRegistry
+  let streams: StreamMonitor
 
   package func response(for path: String) async -> AdminResponse? {
     switch path {

@@ -48,20 +48,14 @@ struct ServeLog {
 
 extension ServeLog {
   init(_ sources: SettingsReader) throws {
-    self.init()
-    if let text = sources["log-level"] {
-      guard let level = Logger.Level(rawValue: text.lowercased()) else {
-        let names = Logger.Level.allCases.map(\.rawValue).joined(separator: ", ")
-        throw CommandFailure(.usage, "log-level: invalid level '\(text)'; use one of \(names)")
-      }
-      self.level = level
+    let names = Logger.Level.allCases.map(\.rawValue).joined(separator: ", ")
+    let level = try sources.value("log-level", "level", expected: "one of \(names)") {
+      Logger.Level(rawValue: $0.lowercased())
     }
-    if let text = sources["log-format"] {
-      guard let format = Format(rawValue: text.lowercased()) else {
-        throw CommandFailure(.usage, "log-format: invalid format '\(text)'; use text or json")
-      }
-      self.format = format
+    let format = try sources.value("log-format", "format", expected: "text or json") {
+      Format(rawValue: $0.lowercased())
     }
+    self.init(level: level ?? .info, format: format ?? .text)
   }
 }
 

@@ -69,7 +69,7 @@ struct ServeSession: Sendable {
     server = serverOptions.map {
       RESPServer(node, on: host, $0, logger: host.logger, services: services)
     }
-    let monitor = NodeMonitor(node, metrics, StreamMonitor(node))
+    let monitor = NodeMonitor(node: node, metrics: metrics, streams: StreamMonitor(node))
     adminEndpoint = settings.adminAddress.map { address in
       let server = AdminHTTPServer(on: host) { path in
         gauges.update()

@@ -307,14 +307,24 @@ struct SettingsReader {
     reader.string(forKey: ConfigKey([name]), isSecret: Self.secrets.contains(name))
   }
 
-  func address(_ name: String) throws -> (host: String, port: Int)? {
+  /// Parses a setting, or returns `nil` if it is not set.
+  ///
+  /// - Throws: A usage error that names the `kind` of value and the `expected` form, if `parse`
+  ///   returns `nil`.
+  func value<Value>(_ name: String, _ kind: String, expected: String, _ parse: (String) -> Value?)
+    throws -> Value?
+  {
     guard let text = self[name] else { return nil }
-    guard let address = PeerAddress.hostAndPort(text) else {
-      throw CommandFailure(
-        .usage,
-        "\(name): invalid address '\(text)'; use HOST:PORT, such as 127.0.0.1:6379 or [::1]:6379")
+    guard let value = parse(text) else {
+      throw CommandFailure(.usage, "\(name): invalid \(kind) '\(text)'; use \(expected)")
     }
-    return address
+    return value
+  }
+
+  func address(_ name: String) throws -> (host: String, port: Int)? {
+    try value(name, "address", expected: "HOST:PORT, such as 127.0.0.1:6379 or [::1]:6379") {
+      PeerAddress.hostAndPort($0)
+    }
   }
 
   func flag(_ name: String) throws -> Bool {
@@ -335,41 +345,28 @@ struct SettingsReader {
   }
 
   func size(_ name: String) throws -> Int? {
-    guard let text = self[name] else { return nil }
-    guard let size = ByteSize(text) else {
-      throw CommandFailure(
-        .usage, "\(name): invalid size '\(text)'; use a value such as 64MiB or 250MB")
-    }
-    return size.bytes
+    try value(name, "size", expected: "a value such as 64MiB or 250MB") { ByteSize($0)?.bytes }
   }
 
   func count(_ name: String) throws -> UInt64? {
-    guard let text = self[name] else { return nil }
-    guard let count = UInt64(text), count > 0 else {
-      throw CommandFailure(.usage, "\(name): invalid entry count '\(text)'; use a positive integer")
+    try value(name, "entry count", expected: "a positive integer") {
+      UInt64($0).flatMap { $0 > 0 ? $0 : nil }
     }
-    return count
   }
 
   func duration(_ name: String) throws -> Duration? {
-    guard let text = self[name] else { return nil }
-    guard let span = TimeSpan(text) else {
-      throw CommandFailure(
-        .usage,
-        "\(name): invalid duration '\(text)'; use a positive integer followed by ms, s, m, h or d")
+    try value(name, "duration", expected: "a positive integer followed by ms, s, m, h or d") {
+      TimeSpan($0)?.duration
     }
-    return span.duration
   }
 
   /// Parses a percentage and returns it in parts per thousand, rounded up.
   func thousandths(_ name: String) throws -> Int? {
-    guard let text = self[name] else { return nil }
-    guard text.hasSuffix("%"), let percent = Double(text.dropLast()), (0...100).contains(percent)
-    else {
-      throw CommandFailure(
-        .usage, "\(name): invalid percentage '\(text)'; use a value from 0% to 100%")
+    try value(name, "percentage", expected: "a value from 0% to 100%") { text in
+      guard text.hasSuffix("%"), let percent = Double(text.dropLast()), (0...100).contains(percent)
+      else { return nil }
+      return Int((percent * 10).rounded(.up))
     }
-    return Int((percent * 10).rounded(.up))
   }
 
   func required(_ name: String) throws -> String {

@@ -137,8 +137,14 @@ package final class ChildProcess: Sendable {
     return path.appending(name).string
   }
 
+  /// Sends SIGTERM, which asks the process to shut down.
+  package func requestExit() { send(SIGTERM) }
+
+  /// Sends SIGKILL.
+  package func forceExit() { send(SIGKILL) }
+
   /// Sends a signal unless the process has been reaped.
-  package func send(_ signal: Int32) {
+  private func send(_ signal: Int32) {
     isReaped.withLock { isReaped in
       if !isReaped { _ = kill(id, signal) }
     }

@@ -16,7 +16,7 @@ package struct SignalSet: @unchecked Sendable {
   package static let termination = SignalSet([SIGINT, SIGTERM, SIGHUP].filter { !isIgnored($0) })
   package static let none = SignalSet([])
 
-  private init(_ signals: [Int32]) {
+  fileprivate init(_ signals: [Int32]) {
     unsafe sigemptyset(&set)
     for signal in signals { unsafe sigaddset(&set, signal) }
   }
@@ -65,10 +65,7 @@ package enum Program {
   /// in the wait status.
   package static func terminate(signal number: Int32) -> Never {
     _ = signal(number, SIG_DFL)
-    var set = sigset_t()
-    unsafe sigemptyset(&set)
-    unsafe sigaddset(&set, number)
-    unsafe pthread_sigmask(SIG_UNBLOCK, &set, nil)
+    SignalSet([number]).unblock()
     _ = raise(number)
     _exit(128 + number)
   }

@@ -61,9 +61,9 @@ package struct Output: ~Copyable {
   package mutating func flush() throws(OutputError) {
     defer { buffer.truncate(to: 0) }
     do {
-      try StandardStreams.write(buffer.span, to: descriptor.rawValue)
+      try StandardStreams.write(buffer.span, to: descriptor)
     } catch {
-      throw OutputError(name: name, errno: Errno(rawValue: error.errno))
+      throw OutputError(name: name, errno: error)
     }
   }
 }

@@ -1,3 +1,5 @@
+import SystemPackage
+
 /// Writes diagnostics to standard error.
 package enum StandardError {
   /// Writes a line. Control characters are escaped because the text may contain data read from
@@ -17,6 +19,6 @@ package enum StandardError {
   private static func write(_ text: String) {
     let bytes = Array(text.utf8)
     // A failure to write a diagnostic cannot be reported, and must not abort the command.
-    try? unsafe StandardStreams.write(bytes.span.bytes, to: 2)
+    try? unsafe StandardStreams.write(bytes.span.bytes, to: .standardError)
   }
 }

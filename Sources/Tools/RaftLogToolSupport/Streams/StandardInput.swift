@@ -21,7 +21,7 @@ package final class StandardInput: Sendable {
       let pipe = try FileDescriptor.pipe()
       stopPipe = (pipe.readEnd, pipe.writeEnd)
     } catch {
-      throw InputError(reason: "\(error)")
+      throw InputError(reason: error)
     }
   }
 
@@ -58,7 +58,9 @@ package final class StandardInput: Sendable {
         return max(bytesRead, 0)
       }
       if failure == 0 { return writer.finish() }
-      if failure != EINTR && failure != EAGAIN { throw InputError(failure) }
+      if failure != EINTR && failure != EAGAIN {
+        throw InputError(reason: Errno(rawValue: failure))
+      }
     }
     return nil
   }
@@ -70,7 +72,7 @@ package final class StandardInput: Sendable {
       pollfd(fd: stopPipe.readEnd.rawValue, events: Int16(POLLIN), revents: 0),
     ]
     while unsafe poll(&requests, nfds_t(requests.count), -1) < 0 {
-      if errno != EINTR { throw InputError(errno) }
+      if errno != EINTR { throw InputError(reason: SystemError.last) }
     }
     return requests[1].revents == 0
   }
@@ -78,11 +80,7 @@ package final class StandardInput: Sendable {
 
 /// Standard input could not be read.
 package struct InputError: Error, CustomStringConvertible {
-  let reason: String
-
-  init(reason: String) { self.reason = reason }
-
-  fileprivate init(_ number: Int32) { reason = "\(Errno(rawValue: number))" }
+  let reason: any Error
 
   package var description: String {
     "cannot read standard input: \(reason); the complete lines read so far were kept, "

@@ -1,3 +1,5 @@
+import SystemPackage
+
 #if canImport(Darwin)
   import Darwin
 #elseif canImport(Musl)
@@ -30,39 +32,23 @@ package enum StandardStreams {
 extension StandardStreams {
   /// Writes all of `bytes`, retrying partial writes. If a `CommandEnvironment` is active, it
   /// captures writes to standard output and standard error.
-  static func write(_ bytes: RawSpan, to descriptor: Int32) throws(StreamError) {
-    if let environment = CommandEnvironment.current, environment.capture(bytes, for: descriptor) {
-      return
-    }
-    try unsafe bytes.withUnsafeBytes { (source) throws(StreamError) in
+  static func write(_ bytes: RawSpan, to file: FileDescriptor) throws(Errno) {
+    if CommandEnvironment.current?.capture(bytes, for: file.rawValue) == true { return }
+    try unsafe bytes.withUnsafeBytes { (source) throws(Errno) in
       var offset = 0
       while offset < source.count {
-        let written = unsafe Self.systemWrite(
-          descriptor, source.baseAddress! + offset, source.count - offset)
-        if written > 0 {
+        do {
+          let written = try unsafe file.write(UnsafeRawBufferPointer(rebasing: source[offset...]))
+          guard written > 0 else { throw Errno.ioError }
           offset += written
-        } else if written == 0 {
-          throw StreamError(errno: EIO)
-        } else if errno == EAGAIN {
+        } catch Errno.wouldBlock {
           // Another process that shares the stream has set `O_NONBLOCK`.
-          wait(for: POLLOUT, on: descriptor)
-        } else if errno != EINTR {
-          throw StreamError(errno: errno)
+          wait(for: POLLOUT, on: file.rawValue)
+        } catch {
+          throw error as? Errno ?? .ioError
         }
       }
     }
-  }
-
-  private static func systemWrite(_ descriptor: Int32, _ bytes: UnsafeRawPointer, _ count: Int)
-    -> Int
-  {
-    #if canImport(Darwin)
-      unsafe Darwin.write(descriptor, bytes, count)
-    #elseif canImport(Musl)
-      unsafe Musl.write(descriptor, bytes, count)
-    #else
-      unsafe Glibc.write(descriptor, bytes, count)
-    #endif
   }
 
   /// Blocks until `poll` reports `event` on `descriptor`.
@@ -70,9 +56,4 @@ extension StandardStreams {
     var request = pollfd(fd: descriptor, events: Int16(event), revents: 0)
     _ = unsafe poll(&request, 1, -1)
   }
-}
-
-/// A failed `write` call.
-struct StreamError: Error {
-  let errno: Int32
 }

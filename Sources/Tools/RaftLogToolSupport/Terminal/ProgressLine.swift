@@ -4,17 +4,14 @@
 /// deinitialization.
 package final class ProgressLine {
   private let label: String
-  private let terminal: Terminal
+  private let terminal = Terminal.error
   private let start = ContinuousClock.now
   private var lastShown: ContinuousClock.Instant?
 
   private static let initialDelay = Duration.seconds(1)
   private static let interval = Duration.milliseconds(100)
 
-  package init(_ label: String, terminal: Terminal = .error) {
-    self.label = label
-    self.terminal = terminal
-  }
+  package init(_ label: String) { self.label = label }
 
   deinit { clear() }
 

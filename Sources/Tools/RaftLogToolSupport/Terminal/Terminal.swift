@@ -36,14 +36,9 @@ package struct Terminal: Sendable {
   /// The capabilities of output captured in memory, which ignore environment variables.
   private static let captured = Terminal(
     isTerminal: false, width: defaultWidth, hasColor: false, hasUnicode: true)
+}
 
-  package init(isTerminal: Bool, width: Int, hasColor: Bool, hasUnicode: Bool) {
-    self.isTerminal = isTerminal
-    self.width = width
-    self.hasColor = hasColor
-    self.hasUnicode = hasUnicode
-  }
-
+extension Terminal {
   private init(descriptor: Int32) {
     let isTerminal = isatty(descriptor) == 1
     let columns = isTerminal ? Self.columns(descriptor) : nil

@@ -2,6 +2,7 @@ import LogBuffers
 import LogFormat
 import NIOCore
 import NIOPosix
+import RaftClusterTools
 
 /// A Redis client that repeatedly sends the commands of a `ClientLoad` and waits for the replies.
 ///
@@ -105,17 +106,6 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
 
   func channelInactive(context: ChannelHandlerContext) {
     promise.fail(BenchmarkError(reason: "the server closed a client connection"))
-  }
-}
-
-extension ByteBuffer {
-  fileprivate mutating func writeCommand(_ arguments: [[UInt8]]) {
-    writeString("*\(arguments.count)\r\n")
-    for argument in arguments {
-      writeString("$\(argument.count)\r\n")
-      writeBytes(argument)
-      writeString("\r\n")
-    }
   }
 }
 

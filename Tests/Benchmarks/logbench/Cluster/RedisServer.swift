@@ -2,14 +2,6 @@ import RaftClusterTools
 import RaftLogToolSupport
 import SystemPackage
 
-#if canImport(Darwin)
-  import Darwin
-#elseif canImport(Musl)
-  import Musl
-#else
-  import Glibc
-#endif
-
 /// A single Redis server, used as a reference for throughput.
 struct RedisServer {
   private let process: ChildProcess
@@ -51,7 +43,7 @@ struct RedisServer {
   }
 
   func shutdown() throws {
-    process.send(SIGKILL)
+    process.forceExit()
     _ = try process.wait()
   }
 

@@ -25,11 +25,7 @@ struct EntryCost {
   }
 
   let workload: CostWorkload
-  private(set) var amounts: [Metric: Double] = [:]
-
-  init(_ workload: CostWorkload, _ amounts: [Metric: Double]) {
-    (self.workload, self.amounts) = (workload, amounts)
-  }
+  let amounts: [Metric: Double]
 
   /// Profiles a short and a long run and subtracts their counts, which cancels the startup cost.
   static func measure(
@@ -43,7 +39,7 @@ struct EntryCost {
       amounts[metric] =
         Double(metric.total(longRun) - metric.total(shortRun)) / Double(longCount - shortCount)
     }
-    return EntryCost(workload, amounts)
+    return EntryCost(workload: workload, amounts: amounts)
   }
 
   /// The count per entry, or `nil` if the workload does not measure `metric`.

@@ -1,6 +1,7 @@
 import NIOCore
 import NIOEmbedded
 import RESPServer
+import RaftClusterTools
 
 /// A Redis client that repeatedly sets one key, with one request in flight at a time.
 ///
@@ -34,11 +35,8 @@ final class SetKeyClient: ChannelOutboundHandler {
     value: [UInt8]
   ) throws {
     (self.counter, self.queue) = (counter, queue)
-    let key = "key:\(number)"
-    var request = ByteBuffer(string: "*3\r\n$3\r\nSET\r\n$\(key.utf8.count)\r\n\(key)\r\n")
-    request.writeString("$\(value.count)\r\n")
-    request.writeBytes(value)
-    request.writeString("\r\n")
+    var request = ByteBuffer()
+    request.writeCommand([Array("SET".utf8), Array("key:\(number)".utf8), value])
     self.request = request
     try channel.pipeline.syncOperations.addHandlers([self, service.makeHandler()])
     try channel.connect(to: SocketAddress(unixDomainSocketPath: "client")).wait()

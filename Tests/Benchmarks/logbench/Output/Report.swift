@@ -58,15 +58,8 @@ final class Report {
   }
 }
 
-enum StandardOutput {
-  /// Prints a line and flushes it.
-  static func line(_ text: String) throws(OutputError) {
-    var output = Output.standard
-    try output.line(text)
-    try output.flush()
-  }
-
-  static func line(_ json: consuming JSONWriter) throws(OutputError) {
+extension StandardOutput {
+  fileprivate static func line(_ json: consuming JSONWriter) throws(OutputError) {
     var output = Output.standard
     try output.line(json)
     try output.flush()

@@ -1,4 +1,5 @@
 import RESPCodec
+import RESPServer
 import RaftClusterTools
 
 // Administrative commands that the benchmarks send to individual nodes.
@@ -10,14 +11,11 @@ extension LocalCluster {
 
   /// Returns one of a node's log indexes, or 0 if the node has not joined the cluster yet.
   func logIndex(_ kind: IndexKind, of node: Int) async throws -> UInt64 {
-    let client = try await waitForClient(of: node)
-    let reply = try await client.send(["RAFT", "STATUS"])
-    await client.close()
+    let reply = try await send(["RAFT", "STATUS"], to: node)
     // RESP2 encodes the status text as a bulk string.
     guard case .bulk(let text) = reply else { return 0 }
-    let lines = String(decoding: text, as: UTF8.self).split(whereSeparator: \.isNewline)
-    let line = lines.first { $0.hasPrefix("\(kind.rawValue):") }
-    return line.flatMap { UInt64($0.drop { $0 != ":" }.dropFirst()) } ?? 0
+    let fields = StatusFields(parsing: String(decoding: text, as: UTF8.self))
+    return fields[kind.rawValue].flatMap { UInt64($0) } ?? 0
   }
 
   /// Polls a node until its index of the given kind reaches `index`.
@@ -33,10 +31,15 @@ extension LocalCluster {
     }
   }
 
-  func takeSnapshot(on node: Int) async throws {
+  private func send(_ command: [String], to node: Int) async throws -> Reply {
     let client = try await waitForClient(of: node)
-    let reply = try await client.send(["RAFT", "SNAPSHOT"])
+    let reply = try await client.send(command)
     await client.close()
+    return reply
+  }
+
+  func takeSnapshot(on node: Int) async throws {
+    let reply = try await send(["RAFT", "SNAPSHOT"], to: node)
     guard case .integer = reply else {
       throw BenchmarkError(reason: "RAFT SNAPSHOT failed: \(reply)")
     }

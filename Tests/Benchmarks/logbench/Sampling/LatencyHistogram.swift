@@ -2,13 +2,11 @@
 ///
 /// Its size is fixed, so recording latencies does not inflate the measured peak memory.
 struct LatencyHistogram: Sendable {
-  private var counts: [UInt64]
+  private var counts = [UInt64](repeating: 0, count: Self.bucketCount)
   private(set) var total: UInt64 = 0
 
   /// Buckets below 128 ns are 1 ns wide. Above that, each power of two has 64 buckets.
   private static let bucketCount = 128 + 57 * 64
-
-  init() { counts = [UInt64](repeating: 0, count: Self.bucketCount) }
 
   mutating func add(_ nanoseconds: UInt64) {
     counts[Self.index(of: nanoseconds)] += 1

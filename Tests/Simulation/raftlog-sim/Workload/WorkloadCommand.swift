@@ -91,9 +91,7 @@ struct WorkloadCommand: ParsableCommand {
       pauseMax: pause)
     let count = clients
     // The parent process waits for this line before it sends a signal.
-    var output = Output.standard
-    try output.line("running \(count) clients against \(at)")
-    try output.flush()
+    try StandardOutput.line("running \(count) clients against \(at)")
     let task = Task.detached { await workload.run(clients: count) }
     _ = signals.wait()
     // A second signal terminates the process immediately.
