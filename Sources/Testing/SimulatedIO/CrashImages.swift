@@ -193,9 +193,7 @@ package struct CrashImages {
       var content = file.durable
       let size = oldSizes.contains(inode) ? file.durable.count : file.content.count
       if content.count > size { content.removeLast(content.count - size) }
-      if content.count < size {
-        content.append(contentsOf: repeatElement(0, count: size - content.count))
-      }
+      SimulatedInode.extend(&content, to: size)
       contents[inode] = content
     }
     var observed: Set<CrashOutcome> = oldSizes.isDisjoint(with: contents.keys) ? [] : [.oldSize]

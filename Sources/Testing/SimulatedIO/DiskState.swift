@@ -37,7 +37,7 @@ package struct SimulatedInode: Sendable {
   private static let zeros = [UInt8](repeating: 0, count: 64 << 10)
 
   /// Appends zeros by copying chunks, because debug builds append repeated elements byte by byte.
-  private static func extend(_ bytes: inout [UInt8], to size: Int) {
+  static func extend(_ bytes: inout [UInt8], to size: Int) {
     while bytes.count < size {
       bytes.append(contentsOf: zeros[..<min(size - bytes.count, zeros.count)])
     }

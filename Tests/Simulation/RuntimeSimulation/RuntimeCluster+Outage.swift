@@ -15,14 +15,11 @@ extension RuntimeCluster {
   /// ready and must have ended all requests, although clients have no timeouts. No node outside the
   /// cluster may be ready either.
   func checkOutage(_ random: inout SplitMix64) throws {
-    var members: [Member] = []
-    try run("status") { [self] in
+    let members = answer("status") { [self] () -> [Member] in
       guard let leader = lastLeader else { return [] }
       return (try? await nodes[leader].status())?.members ?? []
-    } into: {
-      members = $0
     }
-    guard !members.isEmpty, oracle.isPassing else { return }
+    guard let members, !members.isEmpty, oracle.isPassing else { return }
     let victim = random.pick(members).id
     // A sole voter needs no network.
     let needsPeers = members.contains { $0.id != victim && $0.suffrage == .voter }
@@ -43,10 +40,9 @@ extension RuntimeCluster {
       oracle.recordViolation("node \(victim) has not released: \(unfinishedTasks)")
     }
     for id in nodes.nodes where id == victim || !members.contains(where: { $0.id == id }) {
-      try run("readiness") { [self] in
-        await nodes[id].readiness()
-      } into: { readiness in
-        if readiness.isReady { oracle.recordViolation("node \(id) is ready but cannot serve") }
+      let readiness = answer("readiness") { [self] in await nodes[id].readiness() }
+      if readiness?.isReady == true {
+        oracle.recordViolation("node \(id) is ready but cannot serve")
       }
     }
     oracle.count(.outage)
@@ -62,16 +58,16 @@ extension RuntimeCluster {
     }
   }
 
-  /// Runs a request that needs only the node's event loop, and passes its result to `use`.
-  private func run<Value: Sendable>(
-    _ name: String, _ request: @escaping @Sendable () async -> Value, into use: (Value) -> Void
-  ) throws {
+  /// Runs a request that needs only the node's event loop, and returns its result. Records a
+  /// violation and returns `nil` if there is none yet.
+  private func answer<Value: Sendable>(
+    _ name: String, _ request: @escaping @Sendable () async -> Value
+  ) -> Value? {
     let promise = Promise<Value, Never>()
     startTask(name) { promise.complete(.success(await request())) }
     nodes.advance(by: .milliseconds(1))
-    guard let value = promise.currentResult?.get() else {
-      return oracle.recordViolation("the \(name) request was not answered at once")
-    }
-    use(value)
+    let value = promise.currentResult?.get()
+    if value == nil { oracle.recordViolation("the \(name) request was not answered at once") }
+    return value
   }
 }

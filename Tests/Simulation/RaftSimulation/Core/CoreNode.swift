@@ -212,20 +212,18 @@ package final class CoreNode {
 
   private func append(_ write: WriteID, _ append: Append, _ packet: CorePacket?) {
     let slice = append.entries
+    let term = slice.lastPosition.term
     var records: [CoreRecord] = []
     for index in slice.indices {
       let offset = Int(index - slice.first)
       switch append.origin {
       case .proposal(let id):
-        records.append(
-          CoreRecord(term: slice.lastPosition.term, entry: .proposal(self.id, id, offset)))
+        records.append(CoreRecord(term: term, entry: .proposal(self.id, id, offset)))
       case .forwarded(let node, let id):
-        records.append(
-          CoreRecord(term: slice.lastPosition.term, entry: .proposal(node, id, offset)))
-      case .noop: records.append(CoreRecord(term: slice.lastPosition.term, entry: .noop))
+        records.append(CoreRecord(term: term, entry: .proposal(node, id, offset)))
+      case .noop: records.append(CoreRecord(term: term, entry: .noop))
       case .configuration(let configuration):
-        records.append(
-          CoreRecord(term: slice.lastPosition.term, entry: .configuration(configuration)))
+        records.append(CoreRecord(term: term, entry: .configuration(configuration)))
       case .received:
         guard let packet, case .append(let request) = packet.envelope.message,
           let sent = request.entries, sent.indices.contains(index)

@@ -17,8 +17,6 @@ package struct FlipReport: Sendable {
   /// counts as `A`.
   package var verdicts: [String: Int] = [:]
   package var failures: [String] = []
-
-  package init() {}
 }
 
 /// Tests that bit flips, truncated files and misdirected pages never cause silent data loss.
@@ -67,11 +65,11 @@ package struct FlipExplorer {
     }
   }
 
-  /// Truncates the last segment file to each multiple of `step` bytes in turn.
-  package mutating func truncateAll(every step: Int = 1) {
+  /// Truncates the last segment file to each shorter length in turn.
+  package mutating func truncateAll() {
     guard let i = image.files.lastIndex(where: { SegmentName($0.name) != nil }) else { return }
     let file = image.files[i]
-    for length in stride(from: 0, to: file.content.count, by: step) {
+    for length in file.content.indices {
       guard report.failures.count < 5 else { return }
       var corrupted = image
       corrupted.files[i].content.removeLast(file.content.count - length)
@@ -136,22 +134,7 @@ package struct FlipExplorer {
       }
       return mostSevere
     }
-    var replayed: Set<LogIndex> = []
-    var gaps = 0
-    try view.replay(onDamage: { _ in gaps += 1 }) { entries in
-      for entry in entries {
-        guard model.contains(entry) else {
-          throw SimulationFailure(description: "entry \(entry.index) does not match the model")
-        }
-        replayed.insert(entry.index)
-      }
-      return true
-    }
-    let missing = model.indices.filter { !replayed.contains($0) }
-    for index in missing where !diagnosis.findings.contains(where: { $0.covers(index) }) {
-      throw SimulationFailure(
-        description: "entry \(index) is missing, but no finding reports it: \(diagnosis.findings)")
-    }
+    try model.checkReplay(of: view, diagnosis)
     return mostSevere
   }
 

@@ -142,10 +142,7 @@ package struct RepairExplorer {
     try driver.perform(.idle)
     let model = driver.expectation.logs[0]
     if random.next() % 2 == 0 { try driver.perform(.close) } else { driver.crash() }
-    let files = disk.state.entries.sorted { $0.key < $1.key }.map {
-      (name: $0.key, content: disk.state.inodes[$0.value].content)
-    }
-    return (DiskImage(files: files), model, false)
+    return (disk.state.image, model, false)
   }
 
   /// Returns the image of a crash during a write that replaces the last entry, or `nil` if no
@@ -174,7 +171,7 @@ package struct RepairExplorer {
   ) throws(SimulationFailure) -> DiskImage? {
     let image = CrashImages(state: state, directory: .ordered, allowsGarbage: false)
       .randomImage(using: &random)
-    let findings = try diagnose(SimulatedDisk(image.state)).findings
+    let findings = try SimulatedDisk(image.state).diagnose().findings
     guard findings.contains(where: { $0.verdict == .tornBody }) else { return nil }
     let opened = try RecoveredImage.open(
       SimulatedDisk(image.state), options: options, seed: random.next())
@@ -212,7 +209,7 @@ package struct RepairExplorer {
         faults.append(fault)
         descriptions.append(description)
       }
-      let diagnosis = try diagnose(SimulatedDisk(damaged.state))
+      let diagnosis = try SimulatedDisk(damaged.state).diagnose()
       guard !diagnosis.blockingFindings.isEmpty else { continue }
       try ReaderOracle.sample(damaged.state)
       if zeroedRange != nil { report.corruptionsBeforeTornTail += 1 }
@@ -271,14 +268,6 @@ package struct RepairExplorer {
       }
     }
     return fault.rawValue
-  }
-
-  private func diagnose(_ disk: SimulatedDisk) throws(SimulationFailure) -> Diagnosis {
-    do {
-      return Diagnosis(try DirectoryEvidence.collect(disk, depth: .full))
-    } catch {
-      throw SimulationFailure(description: "the directory cannot be read: \(error)")
-    }
   }
 
   // MARK: Repairing
@@ -347,7 +336,7 @@ package struct RepairExplorer {
     _ damaged: DiskImage, _ model: LogModel, _ keep: RepairPlan.Keep, _ context: String
   ) throws(SimulationFailure) -> CompletedRepair {
     let disk = SimulatedDisk(damaged.state)
-    let diagnosis = try diagnose(disk)
+    let diagnosis = try disk.diagnose()
     let plan = try plan(
       diagnosis, on: disk, accepting: [Loss(first: 1)], keep, seed: random.next())
     var states: [DiskState] = []
@@ -380,7 +369,7 @@ package struct RepairExplorer {
     _ image: DiskImage, _ first: CompletedRepair
   ) throws(SimulationFailure) {
     let disk = SimulatedDisk(image.state)
-    let diagnosis = try diagnose(disk)
+    let diagnosis = try disk.diagnose()
     if diagnosis.isUninitialized { throw SimulationFailure(description: "the log is missing") }
     try ReaderOracle.sample(image.state)
     if !diagnosis.blockingFindings.isEmpty { report.unrepairedImages += 1 }
@@ -418,7 +407,7 @@ package struct RepairExplorer {
     let quarantined = disk.state.entries.filter { $0.key.hasPrefix("quarantine/") }
       .map { disk.state.inodes[$0.value].content }
     // Segments that the manifest lists as dropped have no live entries and may be deleted.
-    let manifest = try diagnose(SimulatedDisk(damaged.state)).evidence.manifest
+    let manifest = try SimulatedDisk(damaged.state).diagnose().evidence.manifest
     let dropped = Set((manifest?.state.dropped ?? []).map(\.description))
     for file in damaged.files where !dropped.contains(file.name) {
       let isSegment = SegmentName(file.name) != nil
@@ -439,11 +428,5 @@ extension DiskState {
   /// Returns the current contents of a file, or `nil` if the file does not exist.
   fileprivate func content(of name: String) -> [UInt8]? {
     entries[name].map { inodes[$0].content }
-  }
-}
-
-extension LogModel {
-  fileprivate func entry(_ index: LogIndex) -> ModelEntry? {
-    index >= firstIndex && index <= lastIndex ? entries[Int(index - firstIndex)] : nil
   }
 }

@@ -20,8 +20,6 @@ package struct SectorReport: Sendable {
   /// The number of cases that produced each verdict letter.
   package var verdicts: [String: Int] = [:]
   package var failures: [String] = []
-
-  package init() {}
 }
 
 /// Tests recovery with unreadable sectors, files that cannot be opened and transient read errors.
@@ -206,26 +204,10 @@ package struct SectorExplorer {
       }
       return
     }
-    var replayed: Set<LogIndex> = []
     var errors: [LogError] = []
-    try view.replay(onDamage: { errors.append($0) }) { entries in
-      for entry in entries {
-        guard log.model.contains(entry) else {
-          throw SimulationFailure(description: "entry \(entry.index) does not match the model")
-        }
-        replayed.insert(entry.index)
-      }
-      return true
-    }
+    try log.model.checkReplay(of: view, diagnosis) { errors.append($0) }
     for error in errors where error.code != .storage {
       throw SimulationFailure(description: "\(error.code): \(error)")
-    }
-    for index in log.model.indices where !replayed.contains(index) {
-      guard diagnosis.findings.contains(where: { $0.covers(index) }) else {
-        throw SimulationFailure(
-          description: "entry \(index) is missing, but no finding reports it: \(diagnosis.findings)"
-        )
-      }
     }
   }
 

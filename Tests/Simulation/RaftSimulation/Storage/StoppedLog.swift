@@ -83,6 +83,17 @@ extension DiskState {
   }
 }
 
+extension SimulatedDisk {
+  /// Checks every byte of the directory.
+  func diagnose() throws(SimulationFailure) -> Diagnosis {
+    do {
+      return Diagnosis(try DirectoryEvidence.collect(self, depth: .full))
+    } catch {
+      throw SimulationFailure(description: "the directory cannot be read: \(error)")
+    }
+  }
+}
+
 extension Finding {
   /// Returns whether this finding reports that the entry may be unreadable or lost.
   func covers(_ index: LogIndex) -> Bool {
@@ -97,9 +108,33 @@ extension LogModel {
 
   /// Returns whether the model has an entry with the same index, term and payload.
   func contains(_ entry: Entry) -> Bool {
-    guard indices.contains(entry.index) else { return false }
-    return entries[Int(entry.index - firstIndex)]
-      == LogModel.entry(index: entry.index, term: entry.term, payload: entry.payload)
-      && entry.term == entries[Int(entry.index - firstIndex)].term
+    self.entry(entry.index)
+      == Self.entry(index: entry.index, term: entry.term, payload: entry.payload)
+  }
+
+  func entry(_ index: LogIndex) -> ModelEntry? {
+    indices.contains(index) ? entries[Int(index - firstIndex)] : nil
+  }
+
+  /// Checks that `view` returns only entries of the model, and that a finding reports each entry
+  /// that it omits.
+  func checkReplay(
+    of view: LogView, _ diagnosis: Diagnosis, onDamage: @escaping (LogError) -> Void = { _ in }
+  ) throws {
+    var replayed: Set<LogIndex> = []
+    try view.replay(onDamage: onDamage) { entries in
+      for entry in entries {
+        guard contains(entry) else {
+          throw SimulationFailure(description: "entry \(entry.index) does not match the model")
+        }
+        replayed.insert(entry.index)
+      }
+      return true
+    }
+    let missing = indices.filter { !replayed.contains($0) }
+    for index in missing where !diagnosis.findings.contains(where: { $0.covers(index) }) {
+      throw SimulationFailure(
+        description: "entry \(index) is missing, but no finding reports it: \(diagnosis.findings)")
+    }
   }
 }

@@ -18,11 +18,6 @@ package struct SimulationFailure: Error, Sendable, CustomStringConvertible {
   package var description: String
   /// Whether the log failed to open because of an I/O error.
   var isIOErrorOnOpen = false
-
-  init(description: String, isIOErrorOnOpen: Bool = false) {
-    self.description = description
-    self.isIOErrorOnOpen = isIOErrorOnOpen
-  }
 }
 
 /// A log change that was submitted to the engine but is not yet durable.
@@ -104,8 +99,8 @@ final class StorageDriver {
     self.options = options
     random = SplitMix64(seed: seed)
     variantRandom = SplitMix64(seed: ~seed)
-    writer = LaneState(.writer, disk)
-    background = LaneState(.background, disk)
+    writer = LaneState(disk)
+    background = LaneState(disk)
   }
 
   /// The states that recovery may produce after a crash at this moment.
@@ -196,11 +191,11 @@ final class StorageDriver {
     try runDisk()
   }
 
-  private func request(
-    _ body: (inout LogEngine) throws(LogError) -> Void
-  ) throws(SimulationFailure) {
+  private func request<Value>(
+    _ body: (inout LogEngine) throws(LogError) -> Value
+  ) throws(SimulationFailure) -> Value {
     do {
-      try body(&engine!.engine)
+      return try body(&engine!.engine)
     } catch {
       throw SimulationFailure(description: "a valid request was rejected: \(error)")
     }
@@ -257,8 +252,7 @@ final class StorageDriver {
   }
 
   private func truncate(after index: LogIndex) throws(SimulationFailure) {
-    var ticket: Ticket = 0
-    try request { (engine) throws(LogError) in ticket = try engine.truncate(after: index) }
+    let ticket = try request { (engine) throws(LogError) in try engine.truncate(after: index) }
     lastTruncation = ticket
     expect(.truncate(after: index), ticket)
   }
@@ -279,8 +273,7 @@ final class StorageDriver {
     let (variant, resetVariant) = (variantRandom.next() % 6, variantRandom.next() % 3)
     if variant == 0 { return try resetLog(near: index, resetVariant) }
     if lastTruncation > engine!.engine.writtenTicket { compactionsDuringTruncation += 1 }
-    var ticket: Ticket = 0
-    try request { (engine) throws(LogError) in ticket = try engine.compact(through: index) }
+    let ticket = try request { (engine) throws(LogError) in try engine.compact(through: index) }
     expect(.compact(through: index), ticket)
   }
 
@@ -297,9 +290,8 @@ final class StorageDriver {
       case 1: (index, model.lastTerm + 1)
       default: (model.lastIndex + 3, model.lastTerm)
       }
-    var ticket: Ticket = 0
-    try request { (engine) throws(LogError) in
-      ticket = try engine.reset(after: position.index, term: position.term)
+    let ticket = try request { (engine) throws(LogError) in
+      try engine.reset(after: position.index, term: position.term)
     }
     expect(.reset(after: position.index, of: position.term), ticket)
     try runDisk()
@@ -309,8 +301,7 @@ final class StorageDriver {
     let last = hardStates.last!.state
     let next = HardState(
       term: last.term + random.next() % 2, vote: random.next() % 2 == 0 ? nil : random.next() % 5)
-    var ticket: Ticket = 0
-    try request { (engine) throws(LogError) in ticket = try engine.save(next) }
+    let ticket = try request { (engine) throws(LogError) in try engine.save(next) }
     hardStates.append((next, ticket))
     onExpectation?(expectation)
   }
@@ -344,12 +335,7 @@ final class StorageDriver {
 
   /// Checks that a full scan reports no findings after a clean close.
   private func checkCleanClose() throws(SimulationFailure) {
-    let findings: [Finding]
-    do {
-      findings = Diagnosis(try DirectoryEvidence.collect(disk, depth: .full)).findings
-    } catch {
-      throw SimulationFailure(description: "the directory cannot be read: \(error)")
-    }
+    let findings = try disk.diagnose().findings
     guard findings.isEmpty else {
       throw SimulationFailure(description: "unexpected findings after a clean close: \(findings)")
     }
@@ -374,8 +360,8 @@ final class StorageDriver {
   }
 
   private func resetLanes() {
-    writer = LaneState(.writer, disk)
-    background = LaneState(.background, disk)
+    writer = LaneState(disk)
+    background = LaneState(disk)
     lastTruncation = 0
   }
 
@@ -514,9 +500,7 @@ private struct LaneState: ~Copyable {
   private var nextStep = 0
   private var executor: DiskExecutor
 
-  init(_ lane: Lane, _ disk: SimulatedDisk) {
-    executor = DiskExecutor(directory: disk)
-  }
+  init(_ disk: SimulatedDisk) { executor = DiskExecutor(directory: disk) }
 
   mutating func begin(_ job: DiskJob?) {
     self.job = job

@@ -93,9 +93,7 @@ package final class Scenario {
     case "log": try replaceLog(tokens)
     case "timeout": cluster.fireTimer(try parseNode(tokens.first))
     case "deliver": try deliver(tokens)
-    case "drop":
-      let links = try parseLinks(tokens)
-      cluster.drop { links.isEmpty || links.contains(Link($0)) }
+    case "drop": cluster.drop(where: try parseLinks(tokens))
     case "advance": try advanceTime(tokens)
     case "crash": cluster.crash(try parseNode(tokens.first))
     case "start": cluster.start(try parseNode(tokens.first))
@@ -157,13 +155,11 @@ package final class Scenario {
 
   private func deliver(_ tokens: [String]) throws(ScenarioError) {
     if tokens.first == "one" {
-      let links = try parseLinks(Array(tokens.dropFirst()))
-      guard cluster.deliverOne(where: { links.isEmpty || links.contains(Link($0)) }) else {
+      guard cluster.deliverOne(where: try parseLinks(Array(tokens.dropFirst()))) else {
         throw error("no matching message is in flight")
       }
     } else {
-      let links = try parseLinks(tokens)
-      cluster.deliver { links.isEmpty || links.contains(Link($0)) }
+      cluster.deliver(where: try parseLinks(tokens))
     }
   }
 
@@ -240,8 +236,7 @@ package final class Scenario {
     if let request = requests[first] {
       try expect(request, rest.joined(separator: " "))
     } else if first.contains(">") {
-      let links = try parseLinks([first])
-      let count = cluster.inFlight.count { links.contains(Link($0.envelope)) }
+      let count = cluster.inFlight.map(\.envelope).count(where: try parseLinks([first]))
       try check("\(count)", rest.first ?? "", "messages")
     } else {
       let id = try parseNode(first)
@@ -296,26 +291,15 @@ package final class Scenario {
 
   // MARK: Parsing
 
-  private struct Link: Hashable {
-    var from: NodeID
-    var to: NodeID
-
-    init(from: NodeID, to: NodeID) {
-      self.from = from
-      self.to = to
-    }
-
-    init(_ envelope: Envelope) { self.init(from: envelope.from, to: envelope.to) }
-  }
-
-  private func parseLinks(_ tokens: [String]) throws(ScenarioError) -> [Link] {
-    var links: [Link] = []
+  /// Returns a predicate for the messages on the given links. Without links, it matches all.
+  private func parseLinks(_ tokens: [String]) throws(ScenarioError) -> (Envelope) -> Bool {
+    var links: [(from: NodeID, to: NodeID)] = []
     for token in tokens {
       let ends = token.split(separator: ">").map(String.init)
       guard ends.count == 2 else { throw error("invalid link “\(token)”; expected FROM>TO") }
-      links.append(Link(from: try parseNode(ends[0]), to: try parseNode(ends[1])))
+      links.append((try parseNode(ends[0]), try parseNode(ends[1])))
     }
-    return links
+    return { message in links.isEmpty || links.contains { $0 == (message.from, message.to) } }
   }
 
   private func parseNode(_ token: String?) throws(ScenarioError) -> NodeID {
