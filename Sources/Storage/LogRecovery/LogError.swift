@@ -159,6 +159,15 @@ public struct LogError: Error, Sendable {
     }
   }
 
+  /// Runs `body` and converts its error with `init(wrapping:)`.
+  package static func wrapping<Value>(_ body: () throws -> Value) throws(LogError) -> Value {
+    do {
+      return try body()
+    } catch {
+      throw LogError(wrapping: error)
+    }
+  }
+
   /// Creates the error for a cluster member that has lost its hard state.
   package init(
     voteLostIn diagnosis: Diagnosis,

@@ -206,16 +206,9 @@ public final class SegmentedLog: Sendable {
   }
 
   private static func requireLog(_ directory: any StorageDirectory) throws(LogError) {
-    do {
-      if Diagnosis(try DirectoryEvidence.collect(directory)).isUninitialized {
-        throw LogError(.noLog, "\(directory.path): the directory contains no log")
-      }
-    } catch let error as LogError {
-      throw error
-    } catch let error as StorageError {
-      throw LogError(error)
-    } catch {
-      preconditionFailure("unexpected error type: \(error)")
+    let evidence = try LogError.wrapping { try DirectoryEvidence.collect(directory) }
+    if Diagnosis(evidence).isUninitialized {
+      throw LogError(.noLog, "\(directory.path): the directory contains no log")
     }
   }
 

@@ -104,7 +104,7 @@ extension NodeOpener {
     try createLog(file, of: group, in: directory, options, seed, reporter: reporter)
     var random = SplitMix64(seed: ~seed)
     try writeInitialSnapshot(configuration, group: group, uid: UID(using: &random), in: directory)
-    try removeBootstrapFile(directory)
+    try LogError.wrapping { try BootstrapFile.remove(in: directory) }
   }
 
   /// Creates the log of a node that will join an existing cluster.
@@ -116,7 +116,7 @@ extension NodeOpener {
     seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
     try createLog(file, of: group, in: directory, options, seed, reporter: reporter)
-    try removeBootstrapFile(directory)
+    try LogError.wrapping { try BootstrapFile.remove(in: directory) }
   }
 
   private static func createLog(
@@ -126,13 +126,5 @@ extension NodeOpener {
     _ = try LogOpener.open(
       directory, options: options.engine, group: group, incarnation: file.incarnation,
       isMember: true, seed: seed, reporter: reporter)
-  }
-
-  private static func removeBootstrapFile(_ directory: any StorageDirectory) throws(LogError) {
-    do throws(StorageError) {
-      try BootstrapFile.remove(in: directory)
-    } catch {
-      throw LogError(error)
-    }
   }
 }

@@ -259,13 +259,11 @@ package enum NodeOpener {
       configuration: configuration.encoded)
     var writer = SnapshotWriter()
     var executor = DiskExecutor(directory: directory)
-    do throws(StorageError) {
+    try LogError.wrapping {
       try executor.run(
         writer.begin(header) + writer.finish() + [
           .rename(SnapshotWriter.temporaryFileName, to: name.description), .syncDirectory(nil),
         ])
-    } catch {
-      throw LogError(error)
     }
   }
 
@@ -276,12 +274,7 @@ package enum NodeOpener {
   private static func requireEmptyLog(
     _ directory: any StorageDirectory, _ group: UID
   ) throws(LogError) {
-    let evidence: DirectoryEvidence
-    do {
-      evidence = try DirectoryEvidence.collect(directory)
-    } catch {
-      throw LogError(wrapping: error)
-    }
+    let evidence = try LogError.wrapping { try DirectoryEvidence.collect(directory) }
     guard let state = evidence.manifest?.state, state.group == group else {
       throw LogError(.foreign, "\(directory.path) does not contain a log of cluster \(group)")
     }

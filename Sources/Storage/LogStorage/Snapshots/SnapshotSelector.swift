@@ -24,12 +24,8 @@ package struct SnapshotSelector<File: Sendable>: Sendable {
   package init(
     group: UID, in directory: any StorageDirectory, decode: (SnapshotContent) throws -> File
   ) throws(LogError) {
-    let names: [SnapshotName]
-    do throws(StorageError) {
-      names = try directory.list().filter(\.isRegular).compactMap { SnapshotName($0.name) }
-    } catch {
-      throw LogError(error)
-    }
+    let files = try LogError.wrapping { try directory.list() }
+    let names = files.filter(\.isRegular).compactMap { SnapshotName($0.name) }
     for name in names.sorted(by: >) {
       if newest == nil {
         try selectIfValid(name, group, directory, decode)

@@ -175,12 +175,8 @@ package final class StandaloneSnapshots: Sendable {
 
   /// Trims the log through the snapshot before `name`, and removes those that cannot be replayed.
   private func compact(behind name: SnapshotName) throws(LogError) {
-    let older: [SnapshotName]
-    do throws(StorageError) {
-      older = try directory.list().compactMap { SnapshotName($0.name) }.filter { $0 < name }
-    } catch {
-      throw LogError(error)
-    }
+    let files = try LogError.wrapping { try directory.list() }
+    let older = files.compactMap { SnapshotName($0.name) }.filter { $0 < name }
     guard let fallback = older.max() else { return }
     try driver.performBlocking { engine throws(LogError) in
       try engine.compact(through: fallback.index)
