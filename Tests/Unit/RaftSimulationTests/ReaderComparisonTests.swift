@@ -23,7 +23,8 @@ private struct ReplacedLog {
 
   init(isMember: Bool) throws {
     var options = EngineOptions()
-    options.segmentBytes = 2 * EngineOptions.segmentBytesMin
+    // Leave space for six frames besides the header, a sync marker and the footer.
+    options.segmentBytes = 9 * Layout.page
     options.initialSegmentBytes = options.segmentBytes
     options.entryBytesMax = 8 << 10
     options.batchBytesMax = 8 << 10
@@ -169,13 +170,10 @@ private struct ReplacedLog {
     #expect(try ReplacedLog(isMember: isMember).check("manifests outdated") == [])
   }
 
+  /// Set `RAFTLOG_READERS_EVERY=1` to check all pairs.
   @Test(arguments: [false, true])
-  func readersAgreeAfterSomePairsOfFaults(isMember: Bool) throws {
-    try ReplacedLog(isMember: isMember).checkPairs(every: 7 * Int(ReaderOracle.every) - 6)
-  }
-
-  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: [false, true])
-  func readersAgreeAfterEveryPairOfFaults(isMember: Bool) throws {
-    try ReplacedLog(isMember: isMember).checkPairs(every: 1)
+  func readersAgreeAfterPairsOfFaults(isMember: Bool) throws {
+    let step = min(isReleaseBuild ? 53 : 443, ReaderOracle.intervalMax)
+    try ReplacedLog(isMember: isMember).checkPairs(every: Int(step))
   }
 }

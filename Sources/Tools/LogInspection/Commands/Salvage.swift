@@ -7,7 +7,8 @@ import SystemPackage
 
 /// The `walinspect salvage` command.
 ///
-/// Every exported entry has passed its checksum, and every range known to be missing is reported.
+/// Every exported entry has passed its checksum, and none is known to have been replaced. Every
+/// range known to be missing is reported.
 struct Salvage: InspectCommand {
   static let format = "walinspect.salvage/1"
   static let configuration = CommandConfiguration(

@@ -93,7 +93,7 @@ extension Cluster {
         trace(member, "damage: \(change)")
       }
       do {
-        try ReaderOracle.sample(member.disk.state)
+        try ReaderOracle.sample(member.disk.state, every: 16)
       } catch {
         oracle.recordViolation("node \(member.id): \(error)\(member.damageSummary)")
       }

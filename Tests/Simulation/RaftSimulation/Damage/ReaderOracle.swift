@@ -27,9 +27,11 @@ package struct ReaderOracle {
     package let checksum: UInt32
   }
 
-  /// `sample` checks one in this many directories. Set `RAFTLOG_READERS_EVERY=1` to check all.
-  @TaskLocal package static var every: UInt64 =
-    unsafe getenv("RAFTLOG_READERS_EVERY").flatMap { unsafe UInt64(String(cString: $0)) } ?? 64
+  /// An upper limit for all sampling intervals. Set `RAFTLOG_READERS_EVERY=1` to check every
+  /// directory.
+  package static let intervalMax: UInt64 = max(
+    1, unsafe getenv("RAFTLOG_READERS_EVERY").flatMap { unsafe UInt64(String(cString: $0)) } ?? .max
+  )
 
   /// The entries that each reader returned.
   package private(set) var results: [(reader: String, entries: [Fingerprint])] = []
@@ -38,13 +40,15 @@ package struct ReaderOracle {
   private let state: DiskState
   private let faults: [SimulatedFault]
 
-  /// Checks the directory if its contents and faults select it.
-  package static func sample(_ state: DiskState, faults: [SimulatedFault] = [])
+  /// Checks one in `interval` directories, which their contents and faults select.
+  package static func sample(
+    _ state: DiskState, faults: [SimulatedFault] = [], every interval: UInt64 = 64
+  )
     throws(SimulationFailure)
   {
     var hash = state.image.hash
     for case .unreadable(_, let sector) in faults { hash &+= UInt64(sector) }
-    if hash % max(every, 1) == 0 { try ReaderOracle(state, faults: faults) }
+    if hash % min(interval, intervalMax) == 0 { try ReaderOracle(state, faults: faults) }
   }
 
   /// Checks a directory whose reads fail according to `faults`.
