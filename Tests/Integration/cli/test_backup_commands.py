@@ -81,7 +81,8 @@ def test_damaged_object_names_the_nearest_point_and_leaves_no_log(source, status
         file.unlink()
     assert "restore points: 0-3\n" in walinspect("verify", "archive", status=status).stdout
     assert "nearest restore point is index 3" in restore(status=status).stderr
-    Log("restored").read(status=Exit.NOT_FOUND)
+    # A missing object is noticed before the restore creates its directory.
+    Log("restored").read(status=Exit.USAGE if status == Exit.CORRUPT else Exit.NOT_FOUND)
     dump = walinspect("dump", "archive", status=(Exit.OK, Exit.CORRUPT))
     assert "entry 7:" in dump.stdout and "entry 5:" not in dump.stdout and dump.stderr
     restore("--to-index", 3)

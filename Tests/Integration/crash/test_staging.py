@@ -53,10 +53,11 @@ def check_refused(node):
     assert sorted(TARGET.rglob("*")) == before
 
 
-def test_directory_is_refused_after_every_step_until_the_command_is_repeated(node, command, inject):
+def test_directory_is_refused_until_the_command_is_repeated(node, command, inject, scale):
+    stride = scale(5, extended=1)
     published_counts = set()
     # The first call creates the lock file, before the command has written anything.
-    for step in itertools.count(2):
+    for step in itertools.count(2, stride):
         shutil.rmtree(TARGET, ignore_errors=True)
         # As in a crash, no file is created, renamed or deleted from this step onward.
         fault = inject(TARGET, "*at", "EIO", nth=step, count=0)
@@ -68,7 +69,7 @@ def test_directory_is_refused_after_every_step_until_the_command_is_repeated(nod
         check_refused(node)
         raftlog(*command)
         Log(TARGET).verify()
-    assert published_counts == set(range(len(published()) + 1))
+    assert 0 in published_counts and len(published_counts) > len(published()) // stride
 
     node.log = Log(TARGET)
     node.start()
