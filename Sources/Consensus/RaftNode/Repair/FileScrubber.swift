@@ -36,7 +36,10 @@ struct FileScrubber: ~Copyable {
   private var postponed: [Target] = []
   /// The time of the next periodic or postponed scrub, if any.
   private var nextTime: Duration?
-  private var period: (cycle: Duration, next: Duration)?
+  /// The interval between periodic scrubs, or `nil` to disable them.
+  private let cycle: Duration?
+  /// The time of the next periodic scrub, or `nil` before the first one.
+  private var nextCycleTime: Duration?
   /// The metadata files that have been reported as corrupt and are not repaired yet.
   private var corruptFiles: Set<String> = []
   /// The newest snapshot if it is corrupt, and the requests for its replacement.
@@ -47,8 +50,8 @@ struct FileScrubber: ~Copyable {
   /// Enables periodic scrubs unless `cycle` is `nil`. The first one is due immediately, and omits
   /// the newest snapshot, which recovery has just verified.
   init(cycle: Duration?, at now: Duration) {
-    guard let cycle else { return }
-    (postponed, nextTime, period) = (Self.metadata + [.fallbackSnapshot], now, (cycle, now + cycle))
+    self.cycle = cycle
+    if cycle != nil { (postponed, nextTime) = (Self.metadata + [.fallbackSnapshot], now) }
   }
 
   var deadline: Duration? { .earlier(nextTime, corrupt?.retryAt) }
@@ -86,11 +89,11 @@ struct FileScrubber: ~Copyable {
   mutating func advance(_ node: inout NodeState) -> Event? {
     if let time = nextTime, time <= node.now {
       enqueue(exchange(&postponed, with: []))
-      if let (cycle, next) = period, next <= node.now {
-        enqueueAll()
-        period = (cycle, node.now + cycle)
+      if let cycle, nextCycleTime ?? time <= node.now {
+        if nextCycleTime != nil { enqueueAll() }
+        nextCycleTime = node.now + cycle
       }
-      nextTime = period?.next
+      nextTime = nextCycleTime
     }
     if case .rewriting(let file) = state, !node.engine.isRewriting(file) {
       start(.metadata(file), wasRewritten: true, &node)
