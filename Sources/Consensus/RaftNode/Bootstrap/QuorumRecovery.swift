@@ -188,8 +188,9 @@ package struct QuorumRecovery: Sendable {
           let stored = log.terms.entries(
             of: batch, from: next, through: min(end.index, current, limit))
         else { continue }
+        // Check every term, so that the result does not depend on where the range ends.
         let entries = zip(stored.indices, batch.intactEntries(in: stored.indices))
-          .prefix { $0 == $1.index }.map(\.1)
+          .prefix { $0 == $1.index && log.terms.term(at: $0) == $1.term }.map(\.1)
         guard let entry = entries.last else { continue }
         try body(entries)
         last = LogPosition(term: entry.term, index: entry.index)

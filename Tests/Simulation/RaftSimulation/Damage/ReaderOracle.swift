@@ -76,9 +76,7 @@ package struct ReaderOracle {
     guard !isForged else { return }
 
     if let log = recovery?.survivor.log {
-      // An index and a term do not identify an entry of a standalone log.
-      let entries = recovered.filter { evidence.isClusterMember || log.terms.contains($0.position) }
-      results.append(("recover-quorum", entries))
+      results.append(("recover-quorum", recovered))
       // After a loss, a member may deliberately return to an earlier state of its log.
       if log.loss == nil, !log.isLossAmbiguous { tables.append(("the node", log.terms, true)) }
     }
@@ -113,6 +111,7 @@ package struct ReaderOracle {
         }?.source
         let other = first[index] ?? (reader, entry)
         first[index] = other
+        // `recover-quorum` relies on Log Matching, which a standalone log does not provide.
         let comparesPayloads = isMember || reader != "recover-quorum"
         if other.entry.position != entry.position || comparesPayloads && other.entry != entry {
           objector = other.reader
