@@ -1,11 +1,13 @@
 """Runs the deterministic simulators with seeds starting at `--seed`, and checks the cost budget."""
 
 import platform
+import re
 import shutil
 
 import pytest
 
 from harness.process import REPOSITORY, run
+from harness.toolchain import copy_built
 
 # The Swift tests include short runs of each simulator.
 pytestmark = pytest.mark.slow
@@ -59,6 +61,29 @@ def test_storage_recovers_from_sequences_of_three_operations(seed):
 @pytest.mark.extended
 def test_storage_survives_failing_calls(seeds):
     simulate("storage", "--faults", seeds(5), "--sequences=1")
+
+
+@pytest.mark.extended
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "search",
+    ["flips", "sectors", "repairs", "cluster", "storage --sequences=1"],
+    ids=lambda search: search.split()[0],
+)
+def test_readers_agree_on_every_damaged_directory(seeds, monkeypatch, search):
+    monkeypatch.setenv("RAFTLOG_READERS_EVERY", "1")
+    simulate(*search.split(), seeds(200 if search == "cluster" else 1))
+
+
+@pytest.mark.extended
+@pytest.mark.linux
+@pytest.mark.long
+def test_readers_agree_after_every_pair_of_faults(monkeypatch):
+    monkeypatch.setenv("RAFTLOG_READERS_EVERY", "1")
+    tests = copy_built("release/raftlogPackageTests.xctest")
+    selection = ["--testing-library", "swift-testing", "--filter", "ReaderComparisonTests"]
+    result = run(tests, *selection, timeout=3600)
+    assert re.search(r"Test run with [1-9]\d* tests .*passed", result.stdout + result.stderr)
 
 
 @pytest.mark.extended
