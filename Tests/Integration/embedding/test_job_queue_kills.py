@@ -11,6 +11,8 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from harness.embedded import leader_of, start_cluster
 from harness.process import TIMEOUT, wait_until
 
