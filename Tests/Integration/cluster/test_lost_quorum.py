@@ -51,6 +51,20 @@ def test_recovery_rejects_existing_destination(cluster, survivor):
     assert str(cluster[2].log) in result.stderr
 
 
+@pytest.mark.parametrize(
+    "source, target",
+    [("old", "old"), ("old", "old/restore.unfinished"), ("new/restore.unfinished", "link")],
+)
+def test_recovery_rejects_destination_that_overlaps_the_source(survivor, source, target):
+    Path("new").mkdir()
+    Path("link").symlink_to("new")
+    log = survivor.log.copy(source)
+    before = log.fingerprint()
+    result = raftlog("recover-quorum", "--data", log, "--into", target, status=Exit.USAGE)
+    assert "overlap" in result.stderr
+    assert log.fingerprint() == before
+
+
 def test_recovery_that_a_development_build_left_unfinished_is_refused_and_repeated(survivor):
     Path("new.unfinished/leftover").mkdir(parents=True)
     serve = ["serve", "--id", 1, "--data", "new", "--peers", survivor.member]

@@ -71,14 +71,19 @@ extension Archive {
   /// Creates an archive, unless it would be lost together with a data directory.
   init(url: String, outside dataDirectory: String) throws(ArchiveError) {
     try self.init(url: url)
-    guard store is DirectoryArchiveStore,
-      resolvedComponents(of: store.location).starts(with: resolvedComponents(of: dataDirectory))
-    else { return }
+    guard store is DirectoryArchiveStore, isPath(store.location, within: dataDirectory) else {
+      return
+    }
     throw ArchiveError(
       .invalidLocation,
       "\(store.location) is part of the data directory \(dataDirectory); keep the archive on "
         + "other storage")
   }
+}
+
+/// Returns whether `path` is `directory` or lies below it. Neither needs to exist.
+func isPath(_ path: String, within directory: String) -> Bool {
+  resolvedComponents(of: path).starts(with: resolvedComponents(of: directory))
 }
 
 /// Resolves symbolic links, `.` and `..` like `realpath`, but the path does not need to exist.

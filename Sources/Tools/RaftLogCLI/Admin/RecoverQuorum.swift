@@ -68,12 +68,19 @@ struct RecoverQuorum: RaftlogCommand {
       valueName: "range"))
   var acceptLoss: [AcceptedLoss] = []
 
+  private var target: String? { into.map { FilePath($0).lexicallyNormalized().string } }
+
   func validate() throws {
     if id == 0 { throw ValidationError("--id must be at least 1.") }
     if let address, PeerAddress.hostAndPort(address) == nil {
       throw ValidationError("--address must be HOST:PORT, such as 10.0.0.2:7001.")
     }
     if into == "" { throw ValidationError("--into must not be empty.") }
+    // Staging deletes the files of an earlier attempt, so it must not reach the source.
+    if let target, isPath(target, within: data.path) || isPath(data.path, within: target) {
+      throw ValidationError(
+        "--into \(target) and --data \(data.path) overlap; choose a separate directory for --into.")
+    }
   }
 
   func execute() throws -> ExitStatus {
@@ -88,7 +95,7 @@ struct RecoverQuorum: RaftlogCommand {
     printSummary(recovery, member)
     let losses = [recovery.retainedLoss, recovery.loss].compactMap(\.self)
     let acceptOptions = losses.map { " --accept-loss \($0.argumentValue)" }.joined()
-    guard let into else {
+    guard let target else {
       var options = "--into DIRECTORY"
       if member == nil { options += " --id ID --address HOST:PORT" }
       options += acceptOptions
@@ -107,7 +114,6 @@ struct RecoverQuorum: RaftlogCommand {
         "nothing was created because the new cluster would discard \(loss); recover from "
           + "another member, or retry with\(acceptOptions)")
     }
-    let target = FilePath(into).lexicallyNormalized().string
     let group = try StagedDirectory(path: target).publish { staging in
       try writeLog(recovery, id, at: peerAddress, in: staging)
     }
