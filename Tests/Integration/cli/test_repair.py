@@ -4,7 +4,7 @@ import pytest
 
 from harness.faults import overwrite
 from harness.output import has_line, quiet
-from harness.process import Exit, walinspect
+from harness.process import Exit, raftlog, walinspect
 from harness.sample import IN_BATCH_HEADER, IN_ENTRIES, IN_FRAME_HEADER, numbers, select
 
 
@@ -24,6 +24,24 @@ def losses(log):
 def apply(log, *accepted, **options):
     arguments = [part for loss in accepted for part in ("--accept-loss", loss)]
     return walinspect("repair", log, "--apply", *arguments, **options)
+
+
+def test_repair_and_diff_report_entries_that_a_lost_write_may_have_replaced(log):
+    log.append(["kept"])
+    log.append(["old"])
+    earlier = log.copy("earlier")
+    raftlog("truncate", "--data", log, "--after", 1)
+    log.append(["replacement"])
+    log.append(["later"])
+    # Erase the pages from the truncation through the replacement, which leaves no gap.
+    [segment] = log.path.glob("*.wal")
+    content = segment.read_bytes()
+    start, end = ((content.index(text) // 4096 + 1) * 4096 for text in (b"old", b"replacement"))
+    overwrite(segment, start, bytes(end - start))
+
+    assert any("entries 1-2 may be stale" in note for note in plan(log)["notes"])
+    result = walinspect("diff", log, earlier, status=Exit.CORRUPT)
+    assert "may be stale" in result.stderr and "equal" not in result.stdout
 
 
 def test_nothing_changes_until_the_loss_is_accepted(sample):

@@ -13,7 +13,8 @@ struct Diff: ParsableCommand {
     discussion: """
       Verifies every payload, then compares entries by index, term, kind, length and checksum. An \
       entry that is corrupt or missing counts as a difference, even if both logs have the same \
-      damage. Exit status: 0 the common range is equal; 1 the logs differ.
+      damage. Exit status: 0 the common range is equal; 1 the logs differ; 2 the entries are equal, \
+      but some may be stale.
       """)
 
   @Argument(help: "The first log directory or segment file.", completion: .directory)
@@ -28,15 +29,26 @@ struct Diff: ParsableCommand {
   func run() throws { try Report.run(format: "walinspect.diff/1", isJSON: json, inspect) }
 
   private func inspect(_ report: Report) throws -> ExitStatus {
-    var left = try FingerprintCursor(Inspection(a).requireReadable())
-    var right = try FingerprintCursor(Inspection(b).requireReadable())
+    let logs = try [a, b].map { try Inspection($0).requireReadable() }
+    var left = try FingerprintCursor(logs[0])
+    var right = try FingerprintCursor(logs[1])
     let first = max(left.firstIndex, right.firstIndex)
     let last = min(left.lastIndex, right.lastIndex)
     let common = first <= last ? first...last : nil
     var diff = DiffReport(report)
     if let common { try compare(&left, &right, common, &diff) }
+    if let common, diff.differences == 0 { try logs.forEach { try requireCurrent(common, in: $0) } }
     try diff.finish(left, right, common)
     return diff.differences == 0 ? .clean : .differs
+  }
+
+  /// Equal copies prove nothing if a lost frame may have replaced them.
+  private func requireCurrent(_ range: ClosedRange<LogIndex>, in log: Inspection) throws {
+    let warnings = try log.diagnosis.staleWarnings(in: log.directory, isUsed: range.overlaps)
+    guard let warning = warnings.first else { return }
+    throw CommandFailure(
+      .corrupt,
+      "\(log.path): the readable entries are equal, but \(warning); run `walinspect explain` on it")
   }
 
   private func compare(

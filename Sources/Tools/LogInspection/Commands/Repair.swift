@@ -56,7 +56,7 @@ struct Repair: InspectCommand {
         Output.printDiagnostic(
           "\(options.path): a writer has the log open; stop it before repairing")
       }
-      try printPlan(try plan(inspection), to: report)
+      try printPlan(try plan(inspection), inspection.diagnosis, inspection.directory, to: report)
       return .clean
     }
     // If the log cannot be repaired, fail now, before the lock file is created.
@@ -66,7 +66,7 @@ struct Repair: InspectCommand {
     // Scan again, because the log may have changed before the lock was acquired.
     let evidence = try collectEvidence(inspection.directory)
     let plan = try plan(Diagnosis(evidence), in: inspection.directory)
-    try printPlan(plan, to: report)
+    try printPlan(plan, Diagnosis(evidence), inspection.directory, to: report)
     try report.flush()
     guard plan.isAccepted else { throw Self.lossNotAccepted(plan, path: options.path) }
     if plan.isNoOp { return .clean }
@@ -132,13 +132,17 @@ struct Repair: InspectCommand {
         + "this repair: \(step.advice)" + (step.command.map { " (`\($0)`)" } ?? ""))
   }
 
-  private func printPlan(_ plan: RepairPlan, to report: Report) throws {
+  private func printPlan(
+    _ plan: RepairPlan, _ diagnosis: Diagnosis, _ directory: any StorageDirectory, to report: Report
+  ) throws {
+    let stale = try diagnosis.staleWarnings(in: directory) { !plan.losses.cover([Loss($0)]) }
+    let notes = plan.notes + stale
     try report.add("plan") { json in
       json.field("path", options.path)
       json.field("isEmpty", plan.isNoOp)
       json.field("isAccepted", plan.isAccepted)
       json.strings("reasons", plan.reasons)
-      json.strings("notes", plan.notes)
+      json.strings("notes", notes)
       json.objects("losses", plan.losses) { $0.indices($1.first, $1.last) }
       json.objects("choices", plan.choices) { json, choice in
         json.field("keep", choice.keep.rawValue)
@@ -149,14 +153,14 @@ struct Repair: InspectCommand {
         json.field("description", step.summary)
       }
     } text: {
-      plan.isNoOp ? ["nothing to repair"] : text(plan)
+      plan.isNoOp ? ["nothing to repair"] : text(plan, notes: notes)
     }
   }
 
-  private func text(_ plan: RepairPlan) -> [String] {
+  private func text(_ plan: RepairPlan, notes: [String]) -> [String] {
     var lines = plan.reasons.map { "reason: " + TextFormat.escaped($0) }
     lines += plan.losses.map { Terminal.output.styled("data loss: \($0)", .bad) }
-    lines += plan.notes.map { "note: " + TextFormat.escaped($0) }
+    lines += notes.map { "note: " + TextFormat.escaped($0) }
     if !plan.choices.isEmpty {
       let choices = plan.choices.map {
         "--keep \($0.keep.rawValue) discards \(Self.describe($0.losses))"

@@ -1,5 +1,6 @@
-import LogFormat
-import LogRecovery
+package import LogFormat
+package import LogIO
+package import LogRecovery
 import RaftNode
 
 /// Finds the entries that a normal read skips.
@@ -40,4 +41,18 @@ struct Salvager {
 
   /// Returns the entries that a lost frame may have replaced without leaving a gap.
   mutating func possiblyReplaced() throws -> [ClosedRange<LogIndex>] { try log.possiblyReplaced() }
+}
+
+extension Diagnosis {
+  /// Returns a warning for each range of readable entries that a lost frame may have replaced, if
+  /// the range `isUsed`.
+  package func staleWarnings(
+    in directory: any StorageDirectory, isUsed: (ClosedRange<LogIndex>) -> Bool
+  ) throws -> [String] {
+    guard !blockingFindings.isEmpty else { return [] }
+    var log = SurvivingLog(self, in: directory)
+    return try log.possiblyReplaced().filter(isUsed).map {
+      "\(RangeFormat.entries($0)) may be stale (possibly replaced by a lost write)"
+    }
+  }
 }
