@@ -167,7 +167,12 @@ private struct ReplacedLog {
 
   @Test(arguments: [false, true])
   func salvageReadsSegmentsThatAnOutdatedManifestOmits(isMember: Bool) throws {
-    #expect(try ReplacedLog(isMember: isMember).check("manifests outdated") == [])
+    let log = try ReplacedLog(isMember: isMember)
+    #expect(try log.check("manifests outdated") == [])
+    // Nothing shows where such a log ended, so the export must not count as complete.
+    var damaged = log.image
+    try #require(log.faults.first { $0.name == "manifests outdated" }).apply(&damaged)
+    #expect(try ReaderOracle(damaged.state).salvageStatus == 2)
   }
 
   /// Set `RAFTLOG_READERS_EVERY=1` to check all pairs.

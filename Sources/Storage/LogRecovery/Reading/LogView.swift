@@ -28,10 +28,10 @@ public struct LogView: Sendable {
 
     /// Returns the batch locations, loading them if necessary. Adds any read errors to `failure`.
     fileprivate mutating func loadBatches(
-      in file: any StorageFile
+      in file: any StorageFile, of directory: any StorageDirectory, _ diagnosis: Diagnosis
     ) throws(StorageError) -> [BatchLocation] {
       if let batches { return batches }
-      let index = try SegmentIndex.load(record, header: header, from: file)
+      let index = try diagnosis.loadIndex(of: record, header: header, from: file, in: directory)
       failure = ReadFailure.merging(failure, index.failure)
       return index.batches
     }
@@ -160,7 +160,7 @@ public struct LogView: Sendable {
       var reader: FrameReader
       do throws(StorageError) {
         let file = try directory.open(segment.record.fileName, .read)
-        batches = try segment.loadBatches(in: file)
+        batches = try segment.loadBatches(in: file, of: directory, diagnosis)
         if segment.mayListReplacedEntries {
           batches = try diagnosis.removingReplaced(from: batches, of: segment.record, in: directory)
         }
@@ -288,6 +288,8 @@ package struct SegmentIndex: Sendable {
   package let batches: [BatchLocation]
   /// The read errors encountered while loading. If set, `batches` may be incomplete.
   package let failure: ReadFailure?
+  /// Whether `batches` may include some that a lost frame has replaced.
+  private(set) var hasUnproven = false
 
   package init(batches: [BatchLocation], failure: ReadFailure?) {
     self.batches = batches
@@ -310,9 +312,10 @@ package struct SegmentIndex: Sendable {
       return SegmentIndex(batches: footer.batches, failure: nil)
     }
     let scan = try SegmentScan.scan(file, header: header, limit: record.end?.offset)
-    guard let end = record.end, scan.end.checksum != end.checksum, !keepsUnproven else {
-      return SegmentIndex(batches: scan.readableBatches, failure: scan.failure)
-    }
+    var scanned = SegmentIndex(batches: scan.readableBatches, failure: scan.failure)
+    guard let end = record.end, scan.end.checksum != end.checksum else { return scanned }
+    scanned.hasUnproven = true
+    if keepsUnproven { return scanned }
     let batches = try CurrentBatches.find(in: file, header: header, end: end, seal: record.seal)
     return SegmentIndex(batches: batches, failure: scan.failure)
   }

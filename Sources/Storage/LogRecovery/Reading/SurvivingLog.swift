@@ -119,7 +119,11 @@ package struct SurvivingLog {
   /// Returns the entries that a lost frame may have replaced.
   package mutating func possiblyReplaced() throws(StorageError) -> [ClosedRange<LogIndex>] {
     var ranges: [ClosedRange<LogIndex>] = []
-    for segment in segments where segment.evidence.scan?.batchesAfterBreak.isEmpty == false {
+    for segment in segments {
+      // Recovery does not scan a segment whose tail it once discarded, which has no footer either.
+      let evidence = segment.evidence
+      guard evidence.scan.map({ !$0.batchesAfterBreak.isEmpty }) ?? (evidence.footer == nil)
+      else { continue }
       if let range = try cachedBatches(of: segment.name)?.possiblyReplaced { ranges.append(range) }
     }
     return ranges
@@ -127,6 +131,20 @@ package struct SurvivingLog {
 }
 
 extension Diagnosis {
+  /// Loads the index of a segment that was not scanned, without the entries that may have been
+  /// replaced. In a member's log, the recorded terms identify those entries exactly.
+  package func loadIndex(
+    of record: SegmentRecord, header: SegmentHeader, from file: any StorageFile,
+    in directory: any StorageDirectory
+  ) throws(StorageError) -> SegmentIndex {
+    let index = try SegmentIndex.load(
+      record, header: header, from: file, keepsUnproven: evidence.isClusterMember)
+    guard index.hasUnproven else { return index }
+    let surviving = try SurvivingLog(self, in: directory).batches(of: record.fileName)
+    return SegmentIndex(
+      batches: index.batches.compactMap { surviving?.current($0) }, failure: index.failure)
+  }
+
   /// Returns `batches` without the entries that `SurvivingBatches` identifies as replaced. The
   /// segment is read only if it is damaged, or if the manifest is outdated.
   package func removingReplaced(

@@ -13,7 +13,8 @@ struct Dump: InspectCommand {
     abstract: "Prints every frame and entry in the segment files.",
     discussion: """
       The output includes trimmed and truncated entries that are still on disk. They are labeled \
-      "trimmed" or "not in the log". Redis commands and configuration entries are decoded.
+      "trimmed" or "not in the log", or "possibly replaced" if damage leaves that open. Redis \
+      commands and configuration entries are decoded.
       """)
 
   @OptionGroup var options: CommonOptions
@@ -102,6 +103,9 @@ private struct SegmentPrinter {
   private let entries: EntryPrinter
   /// The batches in this file that are part of the log, keyed by offset.
   private var logBatches: [Int: BatchLocation] = [:]
+  /// The batches that a scan lists if the segment has no index, keyed by offset. A lost frame may
+  /// have replaced those that are not in `logBatches`.
+  private var scannedBatches: [Int: BatchLocation] = [:]
   /// The ordinal that the next frame should have.
   private var expectedOrdinal: UInt32 = 1
   /// The checksum of the previous frame, or of the segment header before the first frame is read.
@@ -131,6 +135,11 @@ private struct SegmentPrinter {
     let file = try inspection.directory.open(segment.record.fileName, .read)
     let batches = try inspection.batches(of: segment, in: file, header: header)
     logBatches = Dictionary(batches.map { ($0.offset, $0) }, uniquingKeysWith: { $1 })
+    if segment.scan == nil, segment.footer == nil, !inspection.diagnosis.evidence.isClusterMember {
+      let index = try SegmentIndex.load(
+        segment.record, header: header, from: file, keepsUnproven: true)
+      for batch in index.batches { scannedBatches[batch.offset] = batch }
+    }
     try print(header)
     var regions = try RegionIterator(file, header: header)
     while let region = try regions.next() {
@@ -266,9 +275,11 @@ private struct SegmentPrinter {
       for entry in decoded { payloads[entry.index] = entry.payload }
     }
     let location = logBatches[offset]
+    let unproven = location == nil ? scannedBatches[offset] : nil
     for (index, row) in zip(batch.header.indices, try batch.rows())
     where range.indices.contains(index) {
       var status = entryStatus(of: index, location)
+      if entryStatus(of: index, unproven) == .live { status = .unproven }
       if isCorrupt, location == nil || status == .live { status = .corrupt }
       try entries.print(row, index, status, payloads[index])
     }
@@ -331,13 +342,14 @@ private struct EntryPrinter {
 private enum EntryStatus: String {
   case live
   case trimmed = "compacted"
-  case dropped, corrupt
+  case dropped, unproven, corrupt
 
   var label: String {
     switch self {
     case .live: "in the log"
     case .trimmed: "trimmed"
     case .dropped: "not in the log"
+    case .unproven: "possibly replaced"
     case .corrupt: "corrupt"
     }
   }

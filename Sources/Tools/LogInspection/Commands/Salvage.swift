@@ -18,8 +18,8 @@ struct Salvage: InspectCommand {
       on standard error. Entries in a corrupt batch are exported if they pass their own checksums, \
       unless the batch is compressed or its entry table is corrupt.
 
-      If the manifest is lost or outdated, segments are ordered by their headers. Entries missing \
-      from the start or end of the log may then go undetected.
+      If the manifest is lost or outdated, segments are ordered by their headers. Without any \
+      manifest, entries missing from the start or end of the log may go undetected.
 
       Exit status: 0 no known gaps; 2 there are gaps, or some exported entries may have been \
       replaced by a later write.
@@ -158,7 +158,9 @@ struct Salvage: InspectCommand {
     }
 
     // The entries after the last readable one are unknown unless all segments could be examined.
-    let isExamined = original.manifest != nil && original.findings.allSatisfy { $0.failure == nil }
+    let isExamined =
+      original.manifest != nil && original.diagnosis.isManifestCurrent
+      && original.findings.allSatisfy { $0.failure == nil }
     var end: LogIndex? = isExamined ? 0 : nil
     if let (inspection, view) = log {
       try view.replay(

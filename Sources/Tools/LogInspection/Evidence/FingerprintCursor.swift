@@ -105,7 +105,9 @@ extension Inspection {
   ) throws(StorageError) -> [BatchLocation] {
     var batches = segment.batchLocations(includingAfterDamage: true)
     if batches == nil {
-      batches = try SegmentIndex.load(segment.record, header: header, from: file).batches
+      batches = try diagnosis.loadIndex(
+        of: segment.record, header: header, from: file, in: directory
+      ).batches
     }
     return try diagnosis.removingReplaced(from: batches ?? [], of: segment.record, in: directory)
   }
