@@ -26,14 +26,16 @@ def apply(log, *accepted, **options):
     return walinspect("repair", log, "--apply", *arguments, **options)
 
 
-def test_repair_and_diff_report_entries_that_a_lost_write_may_have_replaced(log):
+@pytest.mark.parametrize("later", [[], ["later"]], ids=["at the end", "in the middle"])
+def test_tools_report_entries_that_a_lost_write_may_have_replaced(log, later):
     log.append(["kept"])
     log.append(["old"])
     earlier = log.copy("earlier")
     raftlog("truncate", "--data", log, "--after", 1)
     log.append(["replacement"])
-    log.append(["later"])
-    # Erase the pages from the truncation through the replacement, which leaves no gap.
+    if later:
+        log.append(later)
+    # Erase the pages from the truncation through the replacement.
     [segment] = log.path.glob("*.wal")
     content = segment.read_bytes()
     start, end = ((content.index(text) // 4096 + 1) * 4096 for text in (b"old", b"replacement"))
@@ -42,6 +44,8 @@ def test_repair_and_diff_report_entries_that_a_lost_write_may_have_replaced(log)
     assert any("entries 1-2 may be stale" in note for note in plan(log)["notes"])
     result = walinspect("diff", log, earlier, status=Exit.CORRUPT)
     assert "may be stale" in result.stderr and "equal" not in result.stdout
+    entries = [r for r in walinspect("dump", "--json", log).records if r["type"] == "entry"]
+    assert [entry["status"] for entry in entries] == ["unproven"] * 2 + ["live"] * len(later)
 
 
 def test_nothing_changes_until_the_loss_is_accepted(sample):

@@ -44,8 +44,8 @@ struct Diff: ParsableCommand {
 
   /// Equal copies prove nothing if a lost frame may have replaced them.
   private func requireCurrent(_ range: ClosedRange<LogIndex>, in log: Inspection) throws {
-    let warnings = try log.diagnosis.staleWarnings(in: log.directory, isUsed: range.overlaps)
-    guard let warning = warnings.first else { return }
+    let stale = try log.diagnosis.possiblyStale(in: log.directory).first(where: range.overlaps)
+    guard let warning = stale.map(RangeFormat.staleWarning) else { return }
     throw CommandFailure(
       .corrupt,
       "\(log.path): the readable entries are equal, but \(warning); run `walinspect explain` on it")

@@ -35,11 +35,13 @@ struct Dump: InspectCommand {
       throw CommandFailure(.usage, "--history needs an archive, and \(options.path) is not one")
     }
     let inspection = try Inspection(options.path).requireReadable()
+    let stale = try inspection.diagnosis.possiblyStale(in: inspection.directory)
     let progress = ProgressLine("dumping")
     var done = 0
     let total = inspection.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }
     for segment in inspection.segments where mayOverlapRange(segment) {
-      var frames = SegmentPrinter(segment, in: inspection, range: range, entries: printer)
+      var frames = SegmentPrinter(
+        segment, in: inspection, range: range, stale: stale, entries: printer)
       // If the dump goes to a terminal, the output itself shows the progress.
       try frames.print { offset in
         if !Terminal.output.isTerminal { progress.show(done + offset, of: total) }
@@ -100,6 +102,8 @@ private struct SegmentPrinter {
   private let inspection: Inspection
   private let name: String
   private let range: RangeOptions
+  /// The entries that a lost frame may have replaced.
+  private let stale: [ClosedRange<LogIndex>]
   private let entries: EntryPrinter
   /// The batches in this file that are part of the log, keyed by offset.
   private var logBatches: [Int: BatchLocation] = [:]
@@ -114,11 +118,12 @@ private struct SegmentPrinter {
 
   init(
     _ segment: SegmentEvidence, in inspection: Inspection, range: RangeOptions,
-    entries: EntryPrinter
+    stale: [ClosedRange<LogIndex>], entries: EntryPrinter
   ) {
     self.segment = segment
     self.inspection = inspection
     self.range = range
+    self.stale = stale
     self.entries = entries
     name = inspection.fileName(segment.record)
     previousChecksum = segment.record.headerChecksum
@@ -281,6 +286,7 @@ private struct SegmentPrinter {
       var status = entryStatus(of: index, location)
       if entryStatus(of: index, unproven) == .live { status = .unproven }
       if isCorrupt, location == nil || status == .live { status = .corrupt }
+      if status == .live, stale.contains(where: { $0.contains(index) }) { status = .unproven }
       try entries.print(row, index, status, payloads[index])
     }
   }

@@ -135,8 +135,12 @@ struct Repair: InspectCommand {
   private func printPlan(
     _ plan: RepairPlan, _ diagnosis: Diagnosis, _ directory: any StorageDirectory, to report: Report
   ) throws {
-    let stale = try diagnosis.staleWarnings(in: directory) { !plan.losses.cover([Loss($0)]) }
-    let notes = plan.notes + stale
+    var notes = plan.notes
+    for range in try diagnosis.possiblyStale(in: directory) where !plan.losses.cover([Loss(range)])
+    {
+      let warning = RangeFormat.staleWarning(range)
+      if !notes.contains(where: { $0.contains(warning) }) { notes.append(warning) }
+    }
     try report.add("plan") { json in
       json.field("path", options.path)
       json.field("isEmpty", plan.isNoOp)

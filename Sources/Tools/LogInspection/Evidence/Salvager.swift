@@ -1,6 +1,6 @@
-package import LogFormat
-package import LogIO
-package import LogRecovery
+import LogFormat
+import LogIO
+import LogRecovery
 import RaftNode
 
 /// Finds the entries that a normal read skips.
@@ -44,15 +44,17 @@ struct Salvager {
 }
 
 extension Diagnosis {
-  /// Returns a warning for each range of readable entries that a lost frame may have replaced, if
-  /// the range `isUsed`.
-  package func staleWarnings(
-    in directory: any StorageDirectory, isUsed: (ClosedRange<LogIndex>) -> Bool
-  ) throws -> [String] {
+  /// Returns the ranges of readable entries that a lost frame may have replaced, in a log that
+  /// does not open.
+  func possiblyStale(in directory: any StorageDirectory) throws -> [ClosedRange<LogIndex>] {
     guard !blockingFindings.isEmpty else { return [] }
     var log = SurvivingLog(self, in: directory)
-    return try log.possiblyReplaced().filter(isUsed).map {
-      "\(RangeFormat.entries($0)) may be stale (possibly replaced by a lost write)"
-    }
+    return try blockingFindings.compactMap(\.possiblyTruncated) + log.possiblyReplaced()
+  }
+}
+
+extension RangeFormat {
+  static func staleWarning(_ range: ClosedRange<LogIndex>) -> String {
+    "\(entries(range)) may be stale (possibly truncated by a lost frame)"
   }
 }
