@@ -42,7 +42,11 @@ if [ "$(id -u)" -eq 0 ] && [ "$(uname)" = Linux ]; then
   [ -O . ] || capabilities+=,+dac_override,+fowner
   swift_test=(setpriv --inh-caps=-all "--bounding-set=$capabilities" "${swift_test[@]}")
 fi
-"${swift_test[@]}"
+# A port reservation lasts for a minute, and the exhaustive tests can delay other tests for longer.
+# The tests that listen on ports therefore run separately.
+listening='^(RaftLogTests|RaftTransportTests|RESPServerTests)\.'
+"${swift_test[@]}" --filter "$listening"
+"${swift_test[@]}" --skip "$listening"
 
 step "integration tests"
 Tests/Integration/run.sh "$@"
