@@ -64,8 +64,6 @@ public struct Restore: Sendable {
             from: base, catalog, in: staging, seed: .random(in: 0 ... .max), progress: progress)
         }
       } catch {
-        // The advice in a log's error, to reopen the log, does not apply to a restore.
-        if let cause = (error as? LogError)?.storageError { throw cause }
         guard let error = error as? ArchiveError, let object = error.object else { throw error }
         catalog.remove([object])
         base = try findBase(in: catalog, after: error)

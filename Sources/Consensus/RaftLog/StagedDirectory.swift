@@ -47,7 +47,8 @@ package final class StagedDirectory {
     } catch {
       // The disk may be full, so free the space now.
       try? clear()
-      throw error
+      // The advice in a log's error, to reopen the log, does not apply here.
+      throw (error as? LogError)?.storageError ?? error
     }
     for file in try staging.list() {
       try directory.rename("\(FileNames.staging)/\(file.name)", to: file.name)

@@ -7,7 +7,7 @@ import pytest
 from harness.cluster import Node
 from harness.faults import flip_bits, overwrite
 from harness.output import has_line, quiet
-from harness.process import Exit, run, wait_until, walinspect
+from harness.process import Exit, raftlog, run, wait_until, walinspect
 from harness.sample import FIRST_FRAME, select
 
 REPAIRS_ITSELF = (
@@ -86,7 +86,7 @@ def test_member_without_votes_must_be_replaced(member, patterns):
     assert step.startswith("raftlog members replace ")
 
 
-def test_verify_mentions_a_pending_loss_record(member):
+def test_readers_report_a_pending_loss_record(member):
     member.log.segments()[-1].unlink()
     assert "loss record" in explain(member, opens=True)[0][0]["action"]
     member.start()
@@ -94,6 +94,13 @@ def test_verify_mentions_a_pending_loss_record(member):
     member.stop()
     assert has_line(member.log.verify().stdout, "^note: .*loss record is pending")
     assert explain(member, opens=True) == ([], f"next step: {REPAIRS_ITSELF}")
+    for result in (
+        member.log.read(status=Exit.CORRUPT),
+        walinspect("salvage", member.log, "--to", "-", status=Exit.CORRUPT),
+        walinspect("diff", member.log, member.log, status=Exit.CORRUPT),
+        raftlog("backup", "--data", member.log, "--to", "archive", status=Exit.CORRUPT),
+    ):
+        assert "loss record is pending" in result.stderr, result
 
 
 def test_only_member_is_not_clean_while_it_refuses_to_start(cluster):

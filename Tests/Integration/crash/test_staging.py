@@ -86,3 +86,20 @@ def test_data_directory_is_synced_after_each_phase(command, inject):
 
     marked, moved, committed = ([], False), ([], True), (None, True)
     assert [state_at_sync(number) for number in (1, 2, 3)] == [marked, moved, committed]
+
+
+def test_full_disk_has_its_own_exit_status(command, inject):
+    for step in itertools.count(1, 3):
+        shutil.rmtree(TARGET, ignore_errors=True)
+        fault = inject(TARGET, "pwrite", "ENOSPC", nth=step, count=0)
+        result = raftlog(*command, env=fault.env, status=None)
+        if result.status == Exit.OK:
+            break
+        assert result.status == Exit.NO_SPACE, result
+    assert step > 1
+
+
+def test_restore_does_not_write_into_its_archive(node):
+    raftlog("backup", "--data", node.log, "--to", "archive")
+    raftlog("restore", "--from", "archive", "--data", "archive/new", status=Exit.USAGE)
+    assert not Path("archive/new").exists()

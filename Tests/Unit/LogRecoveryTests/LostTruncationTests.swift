@@ -138,15 +138,41 @@ import Testing
     try expectPossiblyTruncated(log, 1...18)
   }
 
+  private func planRepair(_ log: LogFixture, accepting: [Loss]) throws -> RepairPlan {
+    var generator = SeededGenerator(seed: 3)
+    return try RepairPlan.make(
+      for: try log.diagnose(.full), in: log.disk, accepting: accepting, keep: .before,
+      using: &generator)
+  }
+
+  /// No index is missing, so only the checksum chain shows that entries 17-18 may be old versions.
+  @Test func repairAcrossLostReplacementNeedsConfirmation() throws {
+    var (log, frame) = try makeLog {
+      try $0.appendBatch([.filler(90, 1), .filler(90, 2)], durable: 3, truncateAfter: 16)
+    }
+    try log.segment.appendEntry(durable: 4)
+    try log.close()
+    try log.segment.zero(frame.range)
+    let plan = try planRepair(log, accepting: [])
+    #expect(plan.losses.isEmpty && plan.stale == [Loss(1...18)] && plan.steps.isEmpty)
+    #expect(try !planRepair(log, accepting: plan.stale).steps.isEmpty)
+  }
+
+  @Test func repairAcrossLostSyncMarkerNeedsNoConfirmation() throws {
+    var (log, frame) = try makeLog { try $0.appendMarker() }
+    try log.segment.appendEntry(durable: 4)
+    try log.close()
+    try log.segment.zero(frame.range)
+    #expect(try log.diagnose(.full).possiblyStale(in: log.disk).isEmpty)
+    #expect(try !planRepair(log, accepting: []).steps.isEmpty)
+  }
+
   /// Accepting the loss does not suppress the warning.
   @Test func repairPlanWarnsAboutPossiblyStaleEntries() throws {
     var (log, frame) = try makeTruncatedLog()
     try log.close()
     try log.segment.flipBit(at: frame.offset + 17)
-    var generator = SeededGenerator(seed: 3)
-    let plan = try RepairPlan.make(
-      for: try log.diagnose(.full), in: log.disk, accepting: [Loss(first: 19)], keep: .before,
-      using: &generator)
+    let plan = try planRepair(log, accepting: [Loss(first: 19)])
     #expect(plan.notes.contains { $0.contains("entries 1-18 may be stale") })
   }
 }

@@ -126,6 +126,8 @@ private struct ReplacedLog {
       let recovered = results["recover-quorum"] ?? []
       #expect(recovered.intersection(entries).isSubset(of: salvaged), "\(context)")
       #expect(oracle.salvageStatus != 0 || salvaged == Set(entries), "\(context)")
+      let repaired = Set(oracle.unconfirmedRepair ?? [])
+      #expect(repaired.isSubset(of: entries), "\(context)")
       return entries.filter { !salvaged.contains($0) }.map(\.position.index)
     } catch {
       Issue.record("\(context): \(error)")
@@ -173,6 +175,14 @@ private struct ReplacedLog {
     var damaged = log.image
     try #require(log.faults.first { $0.name == "manifests outdated" }).apply(&damaged)
     #expect(try ReaderOracle(damaged.state).salvageStatus == 2)
+  }
+
+  @Test(arguments: [false, true])
+  func readersAgreeAfterEachFault(isMember: Bool) throws {
+    let log = try ReplacedLog(isMember: isMember)
+    for fault in log.faults where isReleaseBuild || fault.name.hasSuffix("zeroed") {
+      log.check([fault])
+    }
   }
 
   /// Set `RAFTLOG_READERS_EVERY=1` to check all pairs.

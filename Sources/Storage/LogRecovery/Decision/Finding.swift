@@ -66,7 +66,7 @@ public struct Finding: Hashable, Sendable {
 
 extension Finding {
   /// Returns the warning for a range of possibly truncated entries.
-  static func truncationWarning(_ range: ClosedRange<LogIndex>) -> String {
+  package static func truncationWarning(_ range: ClosedRange<LogIndex>) -> String {
     "\(RangeFormat.entries(range)) may be stale (possibly truncated by a lost frame)"
   }
 }

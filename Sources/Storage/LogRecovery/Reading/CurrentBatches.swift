@@ -39,37 +39,18 @@ struct CurrentBatches {
 
   private mutating func readFrames(of file: any StorageFile) throws(StorageError) {
     var frames = try SurvivingFrames(file, header: header, limit: end.offset)
-    var previous: Frame?
     while let item = try frames.next() {
       let frame = item.frame
       // The effect of a frame from a newer version is as unknown as that of a lost frame.
       guard frame.kind.isKnown || frame.kind.isIgnorable else { continue }
-      if !isLinked(previous, to: frame.previousChecksum, manifestEdit: frame.manifestEdit) {
-        chainStart = item.offset
-      }
-      previous = frame
+      if item.followsUnknownFrame { chainStart = item.offset }
       if let index = frame.truncateAfter { surviving.clamp(to: index) }
       if let location = item.location { surviving.appendReplacing(location) }
       if item.header != nil || frame.kind != .batch {
         identified.insert(contentsOf: item.offset..<item.offset + frame.extent)
       }
     }
-    if !isLinked(previous, to: end.checksum, manifestEdit: nil) { chainStart = end.offset }
-  }
-
-  /// Returns whether `checksum` belongs to `frame`, or to a lost sync marker that followed it.
-  ///
-  /// A marker's checksum can be recomputed if it references the same manifest edit as `frame` or as
-  /// the next frame, whose edit is `manifestEdit`.
-  private func isLinked(_ frame: Frame?, to checksum: UInt32, manifestEdit: UInt64?) -> Bool {
-    guard let frame else { return false }
-    return frame.checksum == checksum
-      || [frame.manifestEdit, manifestEdit ?? frame.manifestEdit].contains { edit in
-        let marker = Frame(
-          kind: .marker, ordinal: frame.ordinal + 1, durableOrdinal: frame.ordinal,
-          manifestEdit: edit, previousChecksum: frame.checksum)
-        return marker.encoded(seed: header.seed).frame.checksum == checksum
-      }
+    if !frames.isLinked(to: end.checksum) { chainStart = end.offset }
   }
 
   /// Combines the surviving batches with the footer's rows for the lost frames. Returns `nil` unless

@@ -137,7 +137,8 @@ public struct LogView: Sendable {
   ///
   /// A lost frame may have recorded a truncation, so readable entries before it may be stale. Such
   /// entries are still passed to `visit`. After reading their segment, this method reports them as
-  /// damage, by calling `onDamage` or by throwing.
+  /// damage, by calling `onDamage` or by throwing. It also reports a pending loss record of a cluster
+  /// member as damage, before it reads anything.
   ///
   /// - Parameters:
   ///   - from: The first index to read. Defaults to the start of the log. Compacted entries are
@@ -152,6 +153,7 @@ public struct LogView: Sendable {
     from: LogIndex = 1, to: LogIndex = .max, onDamage: ((LogError) -> Void)? = nil,
     into visit: ([Entry]) throws -> Bool
   ) throws {
+    if let loss = diagnosis.pendingLoss { try Self.report(loss, to: onDamage) }
     var next = max(from, firstIndex)
     let end = min(to, lastIndex)
     for var segment in segments where segment.lastIndex >= next && segment.record.firstIndex <= end
@@ -172,8 +174,7 @@ public struct LogView: Sendable {
           "\(RangeFormat.entries(max(next, segment.record.firstIndex), segment.lastIndex)) "
             + "cannot be read: \(error)",
           storageError: error)
-        guard let onDamage else { throw damage }
-        onDamage(damage)
+        try Self.report(damage, to: onDamage)
         next = segment.lastIndex + 1
         continue
       }
@@ -189,8 +190,7 @@ public struct LogView: Sendable {
         do throws(LogError) {
           entries = try reader.entries(at: location, in: first...last)
         } catch {
-          guard let onDamage else { throw error }
-          onDamage(error)
+          try Self.report(error, to: onDamage)
           continue
         }
         guard try visit(entries) else { return }
@@ -253,6 +253,12 @@ public struct LogView: Sendable {
       } else {
         LogError(.corrupt, "\(name): \(warning)")
       }
+    try Self.report(damage, to: onDamage)
+  }
+
+  private static func report(_ damage: LogError, to onDamage: ((LogError) -> Void)?)
+    throws(LogError)
+  {
     guard let onDamage else { throw damage }
     onDamage(damage)
   }
@@ -278,8 +284,7 @@ public struct LogView: Sendable {
       } else {
         LogError(.corrupt, "\(name): \(entries) \(verb) corrupt\(suffix)")
       }
-    guard let onDamage else { throw damage }
-    onDamage(damage)
+    try Self.report(damage, to: onDamage)
   }
 }
 

@@ -11,7 +11,7 @@ package struct SurvivingBatches {
   /// The batches that still have entries in the log, followed by those in an ambiguous tail. Their
   /// payloads may be corrupt.
   private(set) var locations: [BatchLocation] = []
-  /// The entries before the last lost frame, unless the footer shows what that frame did.
+  /// The entries in `locations` that no checksum proves current; see `CurrentBatches`.
   private(set) var possiblyReplaced: ClosedRange<LogIndex>?
   /// Each element states that the frames through `ordinal` have no current entries after `index`.
   /// Both values are in ascending order once the initializer has returned.
@@ -50,11 +50,12 @@ package struct SurvivingBatches {
     // A frame that does not follow from the valid prefix says nothing about the log.
     let misplaced = scan?.breaks.first.flatMap { $0.shape == .outOfOrder ? $0.offset : nil }
     var lost = scan?.breaks.filter { $0.truncatedThrough != nil && $0.offset < tailOffset } ?? []
-    var (tail, storedTerms, ordinal) = ([BatchLocation](), [TermRun](), UInt32(0))
+    var (tail, storedTerms, chainStart) = ([BatchLocation](), [TermRun](), 0)
     // A frame in a newer format may change the meaning of all later frames.
     let limit = isTailAmbiguous == false ? tailOffset : scan?.unsupported?.offset
     var frames = try SurvivingFrames(file, header: header, limit: limit ?? record.end?.offset)
     while let item = try frames.next() {
+      if item.followsUnknownFrame, item.offset < tailOffset { chainStart = item.offset }
       guard item.offset != misplaced else { continue }
       guard item.offset < tailOffset else {
         if let index = item.frame.truncateAfter { tail.clamp(to: index) }
@@ -63,12 +64,6 @@ package struct SurvivingBatches {
         if location.firstIndex <= lastIndex { tail.append(location) }
         continue
       }
-      if item.frame.ordinal != ordinal + 1, index.isEmpty || footer == nil,
-        let last = locations.last, last.lastIndex >= header.firstIndex
-      {
-        possiblyReplaced = header.firstIndex...last.lastIndex
-      }
-      ordinal = item.frame.ordinal
       lost.removeAll { $0.offset == item.offset }
       storedTerms += add(item, recordedTerms: record.end?.termRuns ?? footer?.termRuns ?? [])
     }
@@ -87,7 +82,13 @@ package struct SurvivingBatches {
     for i in truncations.indices.dropLast().reversed() {
       truncations[i].index = min(truncations[i].index, truncations[i + 1].index)
     }
-    locations = locations.compactMap(current) + tail
+    locations = locations.compactMap(current)
+    let proven = record.end == nil && index.isEmpty ? nil : Set(index.map(\.offset))
+    let unproven = locations.filter { !(proven?.contains($0.offset) ?? ($0.offset >= chainStart)) }
+    if let first = unproven.first, let last = unproven.last, first.firstIndex <= last.lastIndex {
+      possiblyReplaced = first.firstIndex...last.lastIndex
+    }
+    locations += tail
   }
 
   /// Records a frame's entries and the truncations that it shows. Returns the terms of the entries.

@@ -14,6 +14,8 @@ package struct SurvivingFrames {
     fileprivate let body: FrameBody
     /// Whether the frame is valid as stored.
     package let isIntact: Bool
+    /// Whether the checksum chain leaves room for an earlier frame whose effect is unknown.
+    let followsUnknownFrame: Bool
 
     /// The batch header, if it is valid.
     package var header: BatchHeader? { body.header }
@@ -34,6 +36,8 @@ package struct SurvivingFrames {
   private var ordinal: UInt32 = 0
   /// The offset just past the frame that was returned last.
   private var end = Layout.segmentHeader
+  /// The last frame whose effect is known, which is not the case for one from a newer version.
+  private var previous: Frame?
 
   /// Creates an iterator over the frames that start before the byte offset `limit`.
   package init(_ file: any StorageFile, header: SegmentHeader, limit: Int? = nil)
@@ -58,9 +62,28 @@ package struct SurvivingFrames {
       let (body, isCorrected) = try body(of: frame, at: offset)
       // A sync marker changes nothing, so it needs no repair once it has been recognized.
       let isIntact = (stored != nil || frame.kind == .marker) && !isCorrected && body.error == nil
-      return Item(frame: frame, offset: offset, body: body, isIntact: isIntact)
+      let isLinked = isLinked(to: frame.previousChecksum, manifestEdit: frame.manifestEdit)
+      if frame.kind.isKnown || frame.kind.isIgnorable { previous = frame }
+      return Item(
+        frame: frame, offset: offset, body: body, isIntact: isIntact, followsUnknownFrame: !isLinked
+      )
     }
     return nil
+  }
+
+  /// Returns whether `checksum` belongs to the last frame, or to a lost sync marker after it.
+  ///
+  /// A marker's checksum can be recomputed if it references the same manifest edit as the last frame
+  /// or as the next one, whose edit is `manifestEdit`.
+  func isLinked(to checksum: UInt32, manifestEdit: UInt64? = nil) -> Bool {
+    guard let previous else { return false }
+    return previous.checksum == checksum
+      || [previous.manifestEdit, manifestEdit ?? previous.manifestEdit].contains { edit in
+        let marker = Frame(
+          kind: .marker, ordinal: previous.ordinal + 1, durableOrdinal: previous.ordinal,
+          manifestEdit: edit, previousChecksum: previous.checksum)
+        return marker.encoded(seed: reader.seed).frame.checksum == checksum
+      }
   }
 
   /// Returns the entries at `location` that pass their own checksums, without advancing.

@@ -117,20 +117,52 @@ package struct SurvivingLog {
   }
 
   /// Returns the entries that a lost frame may have replaced.
-  package mutating func possiblyReplaced() throws(StorageError) -> [ClosedRange<LogIndex>] {
+  fileprivate func possiblyReplaced() throws(StorageError) -> [ClosedRange<LogIndex>] {
     var ranges: [ClosedRange<LogIndex>] = []
     for segment in segments {
-      // Recovery does not scan a segment whose tail it once discarded, which has no footer either.
-      let evidence = segment.evidence
-      guard evidence.scan.map({ !$0.batchesAfterBreak.isEmpty }) ?? (evidence.footer == nil)
+      guard try mayHaveUnprovenEntries(segment), let first = segment.indices.ranges.first?.first,
+        let range = try batches(of: segment.name)?.possiblyReplaced, first <= range.upperBound
       else { continue }
-      if let range = try cachedBatches(of: segment.name)?.possiblyReplaced { ranges.append(range) }
+      ranges.append(max(first, range.lowerBound)...range.upperBound)
     }
     return ranges
+  }
+
+  private func mayHaveUnprovenEntries(_ segment: Segment) throws(StorageError) -> Bool {
+    let record = segment.evidence.record
+    guard record.end != nil else { return segment.evidence.scan?.framesAfterBreak.isEmpty == false }
+    // In a member's log, the recorded terms identify the replaced entries exactly.
+    guard !diagnosis.evidence.isClusterMember else { return false }
+    let file = try directory.open(segment.name, .read)
+    return try SegmentIndex.load(record, header: segment.header, from: file, keepsUnproven: true)
+      .hasUnproven
   }
 }
 
 extension Diagnosis {
+  /// Returns the readable entries that a lost or discarded frame may have replaced or truncated.
+  /// No command may treat them as current without saying so.
+  package func possiblyStale(in directory: any StorageDirectory) throws(StorageError)
+    -> [ClosedRange<LogIndex>]
+  {
+    // A write in progress can look like a lost frame.
+    guard !evidence.isLive || !blockingFindings.isEmpty else { return [] }
+    let ranges =
+      try findings.compactMap(\.possiblyTruncated)
+      + SurvivingLog(self, in: directory).possiblyReplaced()
+    return Set(ranges).sorted { ($0.lowerBound, $0.upperBound) < ($1.lowerBound, $1.upperBound) }
+  }
+
+  /// The error for reading a member that has a loss record. Its files are valid, but its log may
+  /// have returned to an earlier state, which only a leader can detect.
+  package var pendingLoss: LogError? {
+    guard evidence.vote?.lossRecord != nil else { return nil }
+    return LogError(
+      .corrupt,
+      "\(evidence.path): a loss record is pending, so entries may be missing or stale; let the "
+        + "node catch up with a leader, or use another member")
+  }
+
   /// Loads the index of a segment that was not scanned, without the entries that may have been
   /// replaced. In a member's log, the recorded terms identify those entries exactly.
   package func loadIndex(

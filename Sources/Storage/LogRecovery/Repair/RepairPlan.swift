@@ -5,7 +5,7 @@ package import LogIO
 /// The steps that repair a damaged log directory, and the entries that the repair loses.
 ///
 /// Invariants:
-/// - A plan has no steps unless the caller has accepted all its losses.
+/// - A plan has no steps unless the caller has accepted its `losses` and its `stale` entries.
 /// - Files with log data that the repair changes or removes are preserved in `quarantine/`.
 /// - Replacing the manifest commits the repair. A crash before that step leaves the log as it was.
 /// - The repaired log consists of ended segments followed by one active segment. It can be opened,
@@ -27,10 +27,12 @@ package struct RepairPlan: Sendable {
   package let notes: [String]
   /// The entries that the repaired log will not contain.
   package let losses: [Loss]
+  /// The entries that the repaired log will contain, although newer versions of them may be lost.
+  package private(set) var stale: [Loss] = []
   /// The losses that result from keeping the entries before the damage, and from keeping those
   /// after it. Empty if both choices lose the same entries.
   package let choices: [Choice]
-  /// Whether the caller accepted all of `losses`. True if there are no losses.
+  /// Whether the caller accepted all of `losses` and `stale`. True if both are empty.
   package let isAccepted: Bool
 
   /// A side of the damage to keep, and the resulting losses.
@@ -79,7 +81,7 @@ extension RepairPlan {
     }
     var planner = RepairPlanner(diagnosis, directory, options, accepting: accepting)
     try planner.plan(keep, using: &generator)
-    let isAccepted = accepting.cover(planner.losses)
+    let isAccepted = accepting.cover(planner.losses + planner.stale)
     let steps = isAccepted ? try planner.allSteps() : []
     let deferred = diagnosis.findings.filter {
       !$0.verdict.preventsOpen && $0.verdict.severity >= .corrupt
@@ -87,11 +89,10 @@ extension RepairPlan {
     let notes =
       planner.notes
       + deferred.map { "deferred until the log is next opened: \($0); \($0.verdict.action)" }
-      + diagnosis.findings.compactMap(\.possiblyTruncated).map(Finding.truncationWarning)
       + voteNotes(diagnosis)
     return RepairPlan(
       steps: steps, reasons: planner.reasons, notes: notes, losses: planner.losses,
-      choices: planner.choices, isAccepted: isAccepted)
+      stale: planner.stale, choices: planner.choices, isAccepted: isAccepted)
   }
 
   /// Returns advice for the operator if the vote is lost, which a repair cannot fix.

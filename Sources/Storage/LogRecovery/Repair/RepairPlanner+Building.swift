@@ -149,7 +149,7 @@ extension RepairPlanner {
     var copy = SegmentCopy(header: header)
     do {
       let file = try directory.open(link.fileName, .read)
-      for var batch in link.scan?.readableBatches ?? []
+      for var batch in link.batches
       where batch.lastIndex >= range.lowerBound && batch.firstIndex <= range.upperBound {
         batch.firstIndex = max(batch.firstIndex, range.lowerBound)
         batch.lastIndex = min(batch.lastIndex, range.upperBound)

@@ -11,6 +11,7 @@ struct RepairPlanner {
   var reasons: [String] = []
   var notes: [String] = []
   var losses: [Loss] = []
+  var stale: [Loss] = []
   /// The losses that result from keeping the entries before the damage, and from keeping those
   /// after it. Empty if both choices lose the same entries.
   var choices: [RepairPlan.Choice] = []
@@ -81,11 +82,27 @@ struct RepairPlanner {
       return RepairPlan.Choice(keep: side, losses: Loss.merged(selection.losses + tailLosses))
     }
     if Set(choices.map(\.losses)).count > 1 { self.choices = choices }
+    try findStaleEntries(in: kept)
     explain(chain, kept)
     try build(chain, kept, using: &generator)
     try RecoveryPlan.requireRoundTrip(state, number: lastEditNumber + 1, path: evidence.path)
     try requireCounterMargin(chain, through: kept.last)
     try requireConsistentTerms(through: kept.last)
+  }
+
+  /// Warns about kept entries that may be stale, and adds those that need confirmation to `stale`.
+  ///
+  /// If the entries after the lost frame are discarded, the log only returns to an earlier state,
+  /// which accepting that loss confirms. Otherwise it may become a log that never existed.
+  private mutating func findStaleEntries(in kept: SegmentChain.Selection) throws(LogError) {
+    let ranges = try LogError.wrapping { try diagnosis.possiblyStale(in: directory) }
+    for range in ranges where !losses.cover([Loss(range)]) {
+      notes.append(Finding.truncationWarning(range))
+      let last = range.upperBound
+      if kept.first <= last, last <= kept.last, !losses.contains(where: { $0.contains(last + 1) }) {
+        stale = Loss.merged(stale + [Loss(max(range.lowerBound, kept.first)...last)])
+      }
+    }
   }
 
   /// Throws if a counter would be too close to its limit once the repaired log is opened. Opening
@@ -149,7 +166,8 @@ struct RepairPlanner {
   /// The entries may have counted toward a quorum, so the record must be durable before the new
   /// manifest is. If the vote is lost, nothing is written and the member still refuses to open.
   private var lossRecordSteps: [DiskStep] {
-    guard evidence.isClusterMember, rebuildsManifest || !losses.isEmpty, var vote = evidence.vote
+    guard evidence.isClusterMember, rebuildsManifest || !(losses + stale).isEmpty,
+      var vote = evidence.vote
     else { return [] }
     vote.generation += 1
     vote.isClusterMember = true
@@ -313,6 +331,15 @@ struct RepairPlanner {
       if link.hasTrustedRecord, record?.end == nil, let discardPoint = link.discardPoint(shutdown) {
         link.scan = try scan.discardingTail(from: discardPoint, of: file)
         link.hasDiscardedTail = true
+      }
+      link.batches = link.scan?.readableBatches ?? []
+      let isDamaged = scan.breaks.contains {
+        $0.shape != .zeros || $0.resumesAt != nil || limit != nil
+      }
+      if isDamaged,
+        let surviving = try SurvivingLog(diagnosis, in: directory).batches(of: link.fileName)
+      {
+        link.batches = link.batches.compactMap(surviving.current)
       }
     } catch {
       throw LogError(error)

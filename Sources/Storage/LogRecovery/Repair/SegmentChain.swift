@@ -15,6 +15,8 @@ struct ChainLink {
   /// For an active segment with a trusted record, this excludes the tail that recovery would
   /// discard.
   var scan: SegmentScan?
+  /// The readable batches of `scan`, without the entries that are known to have been replaced.
+  var batches: [BatchLocation] = []
   /// Whether `scan` excludes a tail that recovery would discard.
   var hasDiscardedTail = false
   /// The segment's footer if it is valid, even if it does not match the frames.
@@ -172,7 +174,7 @@ struct ChainLink {
     in range: ClosedRange<LogIndex>, isLast: Bool, _ shutdown: BreakFacts.Shutdown
   ) -> [ClosedRange<LogIndex>] {
     guard let scan else { return [range] }
-    var batches = scan.readableBatches
+    var batches = batches
     if isLast, let tailStart = discardPoint(shutdown) {
       if scan.breaks.first == tailStart { batches = scan.batches }
       batches = batches.clamped(to: tailStart.firstIndex - 1)

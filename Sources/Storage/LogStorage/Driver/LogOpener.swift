@@ -171,8 +171,9 @@ package enum LogOpener {
       guard options.isMember || !evidence.belongsToNode else {
         throw LogError(
           .foreign,
-          "\(directory.path) belongs to a cluster node and was not modified; append through the "
-            + "node (`raftlog serve` or ClusterNode), or choose another directory")
+          "\(directory.path) belongs to a cluster node and was not modified; only the node "
+            + "(`raftlog serve` or ClusterNode) may change its log, so use that or choose another directory"
+        )
       }
       return try RecoveryPlan.make(
         for: Diagnosis(evidence), in: directory, options: options, using: &random)

@@ -37,15 +37,17 @@ struct Diff: ParsableCommand {
     let common = first <= last ? first...last : nil
     var diff = DiffReport(report)
     if let common { try compare(&left, &right, common, &diff) }
-    if let common, diff.differences == 0 { try logs.forEach { try requireCurrent(common, in: $0) } }
+    if diff.differences == 0 { try logs.forEach { try requireCurrent(common, in: $0) } }
     try diff.finish(left, right, common)
     return diff.differences == 0 ? .clean : .differs
   }
 
   /// Equal copies prove nothing if a lost frame may have replaced them.
-  private func requireCurrent(_ range: ClosedRange<LogIndex>, in log: Inspection) throws {
+  private func requireCurrent(_ range: ClosedRange<LogIndex>?, in log: Inspection) throws {
+    if let loss = log.diagnosis.pendingLoss { throw loss }
+    guard let range else { return }
     let stale = try log.diagnosis.possiblyStale(in: log.directory).first(where: range.overlaps)
-    guard let warning = stale.map(RangeFormat.staleWarning) else { return }
+    guard let warning = stale.map(Finding.truncationWarning) else { return }
     throw CommandFailure(
       .corrupt,
       "\(log.path): the readable entries are equal, but \(warning); run `walinspect explain` on it")

@@ -35,6 +35,7 @@ struct Dump: InspectCommand {
       throw CommandFailure(.usage, "--history needs an archive, and \(options.path) is not one")
     }
     let inspection = try Inspection(options.path).requireReadable()
+    if let loss = inspection.diagnosis.pendingLoss { Output.printDiagnostic(loss.message) }
     let stale = try inspection.diagnosis.possiblyStale(in: inspection.directory)
     let progress = ProgressLine("dumping")
     var done = 0

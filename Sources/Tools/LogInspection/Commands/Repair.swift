@@ -19,9 +19,10 @@ struct Repair: InspectCommand {
       locks the directory, saves the affected files in quarantine/, repairs the log and verifies \
       the result.
 
-      If the repair discards entries, you must confirm each range with --accept-loss. Run \
-      `walinspect salvage` first to export the entries that are still readable. If the end of a \
-      lost range is unknown, pass an open range such as 401-; neither 401 nor 401-500 covers it.
+      If the repair discards entries, or keeps entries that a lost write may have replaced, you \
+      must confirm each range with --accept-loss. Run `walinspect salvage` first to export the \
+      entries that are still readable. If the end of a lost range is unknown, pass an open range \
+      such as 401-; neither 401 nor 401-500 covers it.
 
       Discarding an ambiguous tail (verdict E) also requires --accept-loss. However, opening the \
       log for writing discards such a tail without confirmation.
@@ -56,7 +57,7 @@ struct Repair: InspectCommand {
         Output.printDiagnostic(
           "\(options.path): a writer has the log open; stop it before repairing")
       }
-      try printPlan(try plan(inspection), inspection.diagnosis, inspection.directory, to: report)
+      try printPlan(try plan(inspection), to: report)
       return .clean
     }
     // If the log cannot be repaired, fail now, before the lock file is created.
@@ -66,7 +67,7 @@ struct Repair: InspectCommand {
     // Scan again, because the log may have changed before the lock was acquired.
     let evidence = try collectEvidence(inspection.directory)
     let plan = try plan(Diagnosis(evidence), in: inspection.directory)
-    try printPlan(plan, Diagnosis(evidence), inspection.directory, to: report)
+    try printPlan(plan, to: report)
     try report.flush()
     guard plan.isAccepted else { throw Self.lossNotAccepted(plan, path: options.path) }
     if plan.isNoOp { return .clean }
@@ -109,16 +110,19 @@ struct Repair: InspectCommand {
 
   /// Returns the error for a plan whose losses `--accept-loss` does not cover.
   private static func lossNotAccepted(_ plan: RepairPlan, path: String) -> CommandFailure {
-    CommandFailure(
+    let effects =
+      (plan.losses.isEmpty ? [] : ["discard \(describe(plan.losses))"])
+      + (plan.stale.isEmpty ? [] : ["keep a possibly stale version of \(describe(plan.stale))"])
+    return CommandFailure(
       .corrupt,
-      "\(path): nothing was changed because the repair would discard \(describe(plan.losses)); run "
-        + "`walinspect salvage` to save the readable entries, then retry with \(acceptLossArguments(plan))"
-    )
+      "\(path): nothing was changed because the repair would \(effects.joined(separator: " and ")); "
+        + "run `walinspect salvage` to save the readable entries, then retry with "
+        + acceptLossArguments(plan))
   }
 
   /// Returns the `--accept-loss` arguments that cover exactly the plan's losses.
   private static func acceptLossArguments(_ plan: RepairPlan) -> String {
-    plan.losses.map { "--accept-loss \($0.argumentValue)" }.joined(separator: " ")
+    (plan.stale + plan.losses).map { "--accept-loss \($0.argumentValue)" }.joined(separator: " ")
   }
 
   // MARK: Output
@@ -132,22 +136,15 @@ struct Repair: InspectCommand {
         + "this repair: \(step.advice)" + (step.command.map { " (`\($0)`)" } ?? ""))
   }
 
-  private func printPlan(
-    _ plan: RepairPlan, _ diagnosis: Diagnosis, _ directory: any StorageDirectory, to report: Report
-  ) throws {
-    var notes = plan.notes
-    for range in try diagnosis.possiblyStale(in: directory) where !plan.losses.cover([Loss(range)])
-    {
-      let warning = RangeFormat.staleWarning(range)
-      if !notes.contains(where: { $0.contains(warning) }) { notes.append(warning) }
-    }
+  private func printPlan(_ plan: RepairPlan, to report: Report) throws {
     try report.add("plan") { json in
       json.field("path", options.path)
       json.field("isEmpty", plan.isNoOp)
       json.field("isAccepted", plan.isAccepted)
       json.strings("reasons", plan.reasons)
-      json.strings("notes", notes)
+      json.strings("notes", plan.notes)
       json.objects("losses", plan.losses) { $0.indices($1.first, $1.last) }
+      json.objects("stale", plan.stale) { $0.indices($1.first, $1.last) }
       json.objects("choices", plan.choices) { json, choice in
         json.field("keep", choice.keep.rawValue)
         json.objects("losses", choice.losses) { $0.indices($1.first, $1.last) }
@@ -157,14 +154,17 @@ struct Repair: InspectCommand {
         json.field("description", step.summary)
       }
     } text: {
-      plan.isNoOp ? ["nothing to repair"] : text(plan, notes: notes)
+      plan.isNoOp ? ["nothing to repair"] : text(plan)
     }
   }
 
-  private func text(_ plan: RepairPlan, notes: [String]) -> [String] {
+  private func text(_ plan: RepairPlan) -> [String] {
     var lines = plan.reasons.map { "reason: " + TextFormat.escaped($0) }
     lines += plan.losses.map { Terminal.output.styled("data loss: \($0)", .bad) }
-    lines += notes.map { "note: " + TextFormat.escaped($0) }
+    lines += plan.stale.map {
+      Terminal.output.styled("data loss: any newer version of \($0); the old one is kept", .bad)
+    }
+    lines += plan.notes.map { "note: " + TextFormat.escaped($0) }
     if !plan.choices.isEmpty {
       let choices = plan.choices.map {
         "--keep \($0.keep.rawValue) discards \(Self.describe($0.losses))"

@@ -59,9 +59,10 @@ struct Salvage: InspectCommand {
     tally.report(
       Loss.remainder(of: known.losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
     for note in known.notes { Output.printDiagnostic("note: \(note)") }
-    tally.possiblyReplaced = original.findings.filter { $0.verdict == .ambiguousTail }.compactMap(
-      \.possiblyTruncated)
-    if tally.missing.isEmpty { tally.possiblyReplaced += try salvager.possiblyReplaced() }
+    tally.possiblyReplaced = try original.diagnosis.possiblyStale(in: original.directory)
+    for range in tally.possiblyReplaced {
+      Output.printDiagnostic("note: \(Finding.truncationWarning(range))")
+    }
     let isCertain = known.notes.isEmpty && original.diagnosis.isManifestCurrent
     let written = TextFormat.count(tally.entryCount, "entry", "entries")
     Output.printDiagnostic("\(written) written, \(tally.summary(isCertain: isCertain))")
@@ -180,6 +181,7 @@ struct Salvage: InspectCommand {
       let tail = Self.damagedTail(inspection, from: view.lastIndex + 1)
       end = if let tail { tail.last } else { view.lastIndex }
     }
+    if original.diagnosis.pendingLoss != nil { end = nil }
     // A running writer may have appended more entries, which are not part of this export.
     try salvageGap(through: original.isLive ? end ?? .max : .max, end: end)
     progress.clear()

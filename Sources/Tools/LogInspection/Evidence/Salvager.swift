@@ -38,23 +38,4 @@ struct Salvager {
     }
     if next <= range.upperBound { try recovery?.read(next...range.upperBound, into: visit) }
   }
-
-  /// Returns the entries that a lost frame may have replaced without leaving a gap.
-  mutating func possiblyReplaced() throws -> [ClosedRange<LogIndex>] { try log.possiblyReplaced() }
-}
-
-extension Diagnosis {
-  /// Returns the ranges of readable entries that a lost frame may have replaced, in a log that
-  /// does not open.
-  func possiblyStale(in directory: any StorageDirectory) throws -> [ClosedRange<LogIndex>] {
-    guard !blockingFindings.isEmpty else { return [] }
-    var log = SurvivingLog(self, in: directory)
-    return try blockingFindings.compactMap(\.possiblyTruncated) + log.possiblyReplaced()
-  }
-}
-
-extension RangeFormat {
-  static func staleWarning(_ range: ClosedRange<LogIndex>) -> String {
-    "\(entries(range)) may be stale (possibly truncated by a lost frame)"
-  }
 }

@@ -92,7 +92,8 @@ struct RecoverQuorum: RaftlogCommand {
     defer { lock?.release() }
     let recovery = try QuorumRecovery(from: directory)
     let member = try findMember(in: recovery)
-    printSummary(recovery, member)
+    let stale = try recovery.survivor.log.diagnosis.possiblyStale(in: directory)
+    printSummary(recovery, member, stale: stale)
     let losses = [recovery.retainedLoss, recovery.loss].compactMap(\.self)
     let acceptOptions = losses.map { " --accept-loss \($0.argumentValue)" }.joined()
     guard let target else {
@@ -152,7 +153,9 @@ struct RecoverQuorum: RaftlogCommand {
     return member
   }
 
-  private func printSummary(_ recovery: QuorumRecovery, _ survivor: Member?) {
+  private func printSummary(
+    _ recovery: QuorumRecovery, _ survivor: Member?, stale: [ClosedRange<LogIndex>]
+  ) {
     let name = survivor.map { "\($0.id)" } ?? "(unknown ID)"
     let others = recovery.members.members.filter { $0.id != survivor?.id }.map {
       "\($0.id) at \($0.address)"
@@ -168,6 +171,7 @@ struct RecoverQuorum: RaftlogCommand {
       """)
     for finding in recovery.survivor.findings { print("finding             \(finding)") }
     for range in recovery.unreadable { print("unreadable          \(range)") }
+    for range in stale { print("warning             \(Finding.truncationWarning(range))") }
     if let loss = recovery.retainedLoss {
       print("loss to accept      retained \(loss), because the last of them is unreadable")
     }

@@ -76,6 +76,9 @@ struct RestoreCommand: RaftlogCommand {
 
   func execute() throws -> ExitStatus {
     let archive = try Archive(url: from)
+    if archive.store is DirectoryArchiveStore, isPath(data.path, within: archive.store.location) {
+      throw CommandFailure(.usage, "\(data.path) is inside the archive; choose another directory")
+    }
     let catalog = try archive.catalog(history.value)
     let isServer = try archive.holdsKeyspace(catalog)
     var restore = Restore(from: archive, catalog: catalog)

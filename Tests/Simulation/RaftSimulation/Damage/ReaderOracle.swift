@@ -18,6 +18,7 @@ package import SimulatedIO
 /// - No reader returns an entry that another identifies as replaced, either by returning a different
 ///   entry or by knowing a different term for its index.
 /// - `walinspect salvage` finds every entry that `recover-quorum` finds.
+/// - No offline reader succeeds on a member that has recorded a loss.
 ///
 /// The oracle works on copies and draws no random numbers, so it does not affect a simulation.
 package struct ReaderOracle {
@@ -36,6 +37,8 @@ package struct ReaderOracle {
   /// The entries that each reader returned.
   package private(set) var results: [(reader: String, entries: [Fingerprint])] = []
   package private(set) var salvageStatus: Int32 = 0
+  /// The log after a repair that needed no confirmation.
+  package private(set) var unconfirmedRepair: [Fingerprint]?
   private var tables: [(source: String, terms: TermTable, isComplete: Bool)] = []
   private let state: DiskState
   private let faults: [SimulatedFault]
@@ -87,7 +90,7 @@ package struct ReaderOracle {
       tables.append(("the manifest", terms, false))
     }
     if evidence.isClusterMember {
-      if let group = recovery?.group { results.append(("the node", readAsNode(group))) }
+      if let group = recovery?.group { results.append(("the node", try readAsNode(group))) }
     } else {
       salvaged = Self.inspect(["salvage", "--to", "-"], disk(state))
       results.append(("the open log", readOpenLog()))
@@ -96,6 +99,7 @@ package struct ReaderOracle {
     results.append(("salvage", salvaged.entries))
     results.append(("dump", Self.inspect(["dump"], disk(state)).entries))
     readWithoutRecovery(diagnosis)
+    for keep in RepairPlan.Keep.allCases { repair(diagnosis, keep) }
     try compare(isMember: evidence.isClusterMember)
   }
 
@@ -160,7 +164,7 @@ package struct ReaderOracle {
     return Self.readAll(log.firstIndex..<log.appendedIndex + 1) { try log.read(from: $0) }
   }
 
-  private func readAsNode(_ group: UID) -> [Fingerprint] {
+  private func readAsNode(_ group: UID) throws(SimulationFailure) -> [Fingerprint] {
     let disk = disk(state)
     var options = NodeOptions()
     options.engine = Self.options
@@ -169,11 +173,42 @@ package struct ReaderOracle {
         1, disk, group: group, options: options, seed: 1, reporter: .silent)
     else { return [] }
     // With a loss record, the node relies on the leader to correct its log.
-    guard node.engine.lossRecord == nil else { return [] }
+    guard node.engine.lossRecord == nil else {
+      guard Self.inspect(["salvage", "--to", "-"], disk).status != 0,
+        Self.inspect(["diff", "log"], disk).status != 0, Self.readOffline(disk) == nil
+      else { throw SimulationFailure(description: "an offline reader ignores the loss record") }
+      return []
+    }
     return Self.readAll(node.engine.firstIndex..<node.engine.lastIndex + 1) { index in
       let batches = try node.engine.readRequest(from: index)?.read(bytesMax: 1 << 20, in: disk)
       return try (batches ?? []).flatMap { try $0.batch.entries(in: $0.indices) }
     }
+  }
+
+  /// Returns the entire log as `raftlog read` does, or `nil` if that fails.
+  private static func readOffline(_ disk: SimulatedDisk) -> [Fingerprint]? {
+    var entries: [Fingerprint] = []
+    let result: Void? = try? LogView(disk.diagnose(), in: disk)?.replay {
+      entries += $0.map(Fingerprint.init)
+      return true
+    }
+    return result.map { entries }
+  }
+
+  private mutating func repair(_ diagnosis: Diagnosis, _ keep: RepairPlan.Keep) {
+    let disk = disk(state)
+    var random = SplitMix64(seed: 1)
+    var executor = DiskExecutor(directory: disk)
+    let sizes = RecoveryOptions(
+      segmentBytes: EngineOptions.segmentBytesMin, manifestPreallocationBytes: 1 << 10)
+    guard !diagnosis.blockingFindings.isEmpty,
+      let plan = try? RepairPlan.make(
+        for: diagnosis, in: disk, accepting: [Loss(first: 1)], keep: keep, options: sizes,
+        using: &random),
+      (try? executor.run(plan.steps)) != nil, let entries = Self.readOffline(disk)
+    else { return }
+    results.append(("repair --keep \(keep)", entries))
+    if (plan.losses + plan.stale).isEmpty { unconfirmedRepair = entries }
   }
 
   private mutating func readWithoutRecovery(_ diagnosis: Diagnosis) {

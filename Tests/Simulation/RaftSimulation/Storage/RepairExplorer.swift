@@ -374,7 +374,7 @@ package struct RepairExplorer {
     try ReaderOracle.sample(image.state)
     if !diagnosis.blockingFindings.isEmpty { report.unrepairedImages += 1 }
     let second = try plan(
-      diagnosis, on: disk, accepting: first.plan.losses, first.keep,
+      diagnosis, on: disk, accepting: first.plan.losses + first.plan.stale, first.keep,
       seed: random.next())
     guard second.isAccepted else {
       throw SimulationFailure(
