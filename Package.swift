@@ -168,9 +168,10 @@ let package = Package(
       "LogInspection", "LogRecovery", "LogStorage", "Raft", "RaftLogToolSupport", "RaftNode",
       "SimulatedIO", arguments, system),
     module(
-      "Tests/Simulation/RuntimeSimulation", "LogArchive", "LogBuffers", "LogFormat", "LogRecovery",
-      "LogStorage", "RESPCodec", "RESPKeyspace", "RESPServer", "Raft", "RaftLog", "RaftLogTesting",
-      "RaftNode", "RaftSimulation", "SimulatedIO", logging, nio("NIOCore"), nio("NIOEmbedded")),
+      "Tests/Simulation/RuntimeSimulation", "CLogPOSIX", "LogArchive", "LogBuffers", "LogFormat",
+      "LogRecovery", "LogStorage", "RESPCodec", "RESPKeyspace", "RESPServer", "Raft", "RaftLog",
+      "RaftLogTesting", "RaftNode", "RaftSimulation", "SimulatedIO", logging, nio("NIOCore"),
+      nio("NIOEmbedded")),
     program(
       "Tests/Simulation/raftlog-sim", "CLogPOSIX", "LogBuffers", "LogFormat", "LogIO", "RESPCodec",
       "Raft", "RaftClusterTools", "RaftLog", "RaftLogToolSupport", "RaftSimulation",

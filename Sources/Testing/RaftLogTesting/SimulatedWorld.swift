@@ -44,11 +44,22 @@ package final class SimulatedWorld: Sendable {
     var hosts: [NodeID: SimulatedHost] = [:]
     /// The number of the first event that was submitted since the last step, if there is one.
     var firstWaitingEvent: Int?
+    var eventCount = 0
+    /// The value of `eventCount` when the clock last advanced.
+    var instantStart = 0
+    var hasDroppedEvent = false
   }
 
   private let state: Mutex<State>
 
-  package init(seed: UInt64) { state = Mutex(State(random: SplitMix64(seed: seed))) }
+  private let eventsPerInstantMax: Int
+
+  /// Creates a world. If more than `eventsPerInstantMax` events run without the clock advancing, the
+  /// next one is dropped, which ends their loop, and `hasDroppedEvent` is set.
+  package init(seed: UInt64, eventsPerInstantMax: Int = .max) {
+    state = Mutex(State(random: SplitMix64(seed: seed)))
+    self.eventsPerInstantMax = eventsPerInstantMax
+  }
 
   /// The simulated time in nanoseconds.
   package var now: UInt64 { state.withLock { $0.now } }
@@ -119,6 +130,10 @@ package final class SimulatedWorld: Sendable {
 
   // MARK: Events
 
+  /// The number of the event that is running. Another thread may read it.
+  package var runningEvent: Int? { state.withLock { $0.runningHost == nil ? nil : $0.eventCount } }
+  package var hasDroppedEvent: Bool { state.withLock { $0.hasDroppedEvent } }
+
   /// Identifies work that was submitted from outside the simulation and that no step has followed.
   var firstWaitingEvent: Int? { state.withLock { $0.firstWaitingEvent } }
 
@@ -171,7 +186,12 @@ package final class SimulatedWorld: Sendable {
         state.now = max(state.now, deadline)
         return nil
       }
-      state.now = time
+      if time > state.now { (state.now, state.instantStart) = (time, state.eventCount) }
+      state.eventCount += 1
+      guard state.eventCount - state.instantStart <= eventsPerInstantMax else {
+        (state.hasDroppedEvent, state.instantStart) = (true, state.eventCount)
+        return Event(host: event.host) {}
+      }
       state.runningHost = ObjectIdentifier(event.host)
       return event
     }

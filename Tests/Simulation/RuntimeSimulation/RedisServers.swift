@@ -104,7 +104,8 @@ final class RedisServers: @unchecked Sendable {
   func classify(_ reply: Reply?) -> Response {
     switch reply {
     case nil: return .unknown
-    case CommandError.outOfMemory.reply:
+    case CommandError.outOfMemory.reply,
+      .error("EXECABORT Transaction discarded because of: \(CommandError.outOfMemory.message)"):
       oracle.count(.outOfMemory)
       return .rejected
     case .error(let text) where text.hasPrefix("UNKNOWNOUTCOME"): return .unknown

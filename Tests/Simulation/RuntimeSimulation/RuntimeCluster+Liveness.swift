@@ -31,6 +31,18 @@ extension RuntimeCluster {
     oracle.recordViolation("requests never completed: \(unfinishedTasks.joined(separator: ", "))")
   }
 
+  /// Checks that a cluster without clients comes to rest. Work that passes back and forth between
+  /// the event loop and a lane advances the clock, so no other check notices it.
+  func checkQuiescence() throws {
+    for _ in 0..<50 {
+      let start = world.count(of: .handOff)
+      try advance(to: nodes.now + .milliseconds(100))
+      // Such a loop makes about 5,000 hand-offs in this time.
+      if world.count(of: .handOff) - start < 2000 { return }
+    }
+    oracle.recordViolation("no progress: the nodes stay busy without clients")
+  }
+
   /// Writes through every member, and then reads the entire state of every member.
   ///
   /// - Returns: The reason why the cluster has not converged, or nil if it has.

@@ -82,6 +82,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
       try checkProgress(under: fault)
     }
     try checkArchive()
+    if oracle.isPassing { try checkQuiescence() }
     if oracle.isPassing { oracle.checkHistory() }
   }
 
@@ -111,6 +112,10 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     while nodes.now < time, oracle.isPassing, !isDone() {
       nodes.advance(by: min(.milliseconds(10), time - nodes.now))
       if let violation = world.protocolViolation { oracle.recordViolation(violation) }
+      if world.hasDroppedEvent {
+        oracle.recordViolation(
+          "no progress: events schedule each other while the clock stands still")
+      }
       for node in nodes.nodes where !nodes.isUp(node) {
         kill(node)
         if restartTimes[node]! <= nodes.now { try restart(node) }

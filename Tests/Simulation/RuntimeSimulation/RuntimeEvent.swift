@@ -5,6 +5,7 @@ enum RuntimeEvent: String, SimulationEvent, CaseIterable {
   case completed = "operations completed"
   case rejected = "operations rejected"
   case outOfMemory = "writes rejected by a memory limit"
+  case deliveryOverLimit = "deliveries over a memory limit"
   case unknownOutcome = "operations with an unknown outcome"
   case retry = "deduplicated requests sent again"
   case trim = "trims of a plain log"

@@ -14,6 +14,10 @@ package import RaftSimulation
 /// - `checkOutage`, in one run of eight: a disabled member is not ready, and ends its requests.
 /// - `checkProgress`, in half of the runs: the cluster works under a fault that does not end.
 /// - `checkArchive`, with an odd seed: the archive reaches the commit index and can be restored.
+/// - `checkQuiescence`: the nodes come to rest.
+///
+/// A run also fails at any time if events schedule each other while the clock stands still, or if
+/// `Watchdog` finds that one of them does not return.
 ///
 /// The simulation does not corrupt disks. It does not run the TCP transport, the timeouts for slow
 /// clients or the `RAFT` administration commands.
@@ -32,6 +36,7 @@ package struct RuntimeExplorer: Explorer {
 
   package let plan: RuntimePlan
   package let actions: [RuntimeAction]
+  private let seed: UInt64
   private let clusterSeed: UInt64
   private let trace: ((String) -> Void)?
 
@@ -42,7 +47,7 @@ package struct RuntimeExplorer: Explorer {
     seed: UInt64, steps: Int = defaultSteps, clientKind: RuntimePlan.ClientKind? = nil,
     alwaysArchives: Bool = false, trace: ((String) -> Void)? = nil
   ) {
-    self.trace = trace
+    (self.seed, self.trace) = (seed, trace)
     var random = SplitMix64(seed: seed)
     plan = RuntimePlan(
       &random, clientKind: clientKind, archives: alwaysArchives || !seed.isMultiple(of: 2))
@@ -69,8 +74,10 @@ package struct RuntimeExplorer: Explorer {
   ) -> RunResult<RuntimeAction> {
     let oracle = RuntimeOracle(seed: clusterSeed, actions: subset, trace: trace, actionLog: log)
     func run<Clients: Workload>(_ workload: Clients) throws {
-      try RuntimeCluster(plan, workload, oracle, seed: ~clusterSeed)
-        .run(subset, until: actions.last?.time ?? .zero)
+      try Watchdog.watch(oracle.world, seed: seed) {
+        try RuntimeCluster(plan, workload, oracle, seed: ~clusterSeed)
+          .run(subset, until: actions.last?.time ?? .zero)
+      }
     }
     do {
       switch plan.clientKind {

@@ -31,6 +31,8 @@ final class RuntimeOracle: @unchecked Sendable {
   /// write would exceed the limit, the clients switch to a new key, because the running time of the
   /// linearizability checker is exponential in the number of such writes.
   private static let unresolvedWritesMax = 6
+  /// The number of events at the same simulated time that counts as an endless loop.
+  private static let eventsPerInstantMax = 100_000
 
   let world: SimulatedWorld
   /// The trace hash covers the times of the traced events and the values that clients observed.
@@ -59,7 +61,7 @@ final class RuntimeOracle: @unchecked Sendable {
     seed: UInt64, actions: [RuntimeAction], trace: ((String) -> Void)?,
     actionLog: ((String) -> Void)?
   ) {
-    world = SimulatedWorld(seed: seed)
+    world = SimulatedWorld(seed: seed, eventsPerInstantMax: Self.eventsPerInstantMax)
     result = RunResult(actions: actions)
     self.trace = trace
     self.actionLog = actionLog

@@ -14,6 +14,8 @@ struct StreamClient {
 
   let cluster: StreamWorkload.Cluster
   var random: SplitMix64
+  /// If set, `send` and `sendBlocking` use this node instead of a random one.
+  var fixedNode: NodeID?
 
   var workload: StreamWorkload { cluster.workload }
   var servers: RedisServers { workload.servers }
@@ -21,6 +23,7 @@ struct StreamClient {
 
   mutating func run() async throws {
     if workload.quiet.ids.count < 3 { try await append(to: workload.quiet) }
+    if let squeeze = workload.squeeze, random.oneIn(8) { return try await drain(under: squeeze) }
     switch random.oneIn(3) ? workload.preferredRequest : random.next(below: Self.requestKinds) {
     case 0..<3: try await append(to: workload.jobs)
     case 3..<8: try await append(to: workload.capped)
@@ -37,7 +40,7 @@ struct StreamClient {
 
   /// Sends a pipeline to a random node.
   mutating func send(_ commands: [[String]]) async -> [Response] {
-    let node = cluster.randomNode(&random)
+    let node = fixedNode ?? cluster.randomNode(&random)
     oracle.note("to node \(node): \(commands.map { $0.prefix(9).map { $0.prefix(20) } })")
     let responses = await servers.request(commands, to: node).map(servers.classify)
     oracle.note("from node \(node): \(responses.map { $0.summary })")
@@ -85,7 +88,7 @@ struct StreamClient {
 
   /// Sends a command that may block, with the server's timers running.
   mutating func sendBlocking(_ command: [String]) async -> Response {
-    let node = cluster.randomNode(&random)
+    let node = fixedNode ?? cluster.randomNode(&random)
     oracle.note("to node \(node): \(command)")
     let response = await servers.withConnection(to: node) { [servers] connection in
       connection.startTimers()
@@ -250,6 +253,38 @@ struct StreamClient {
       group.endAck(of: id, count: try reply.number)
       oracle.count(.acknowledgement)
     }
+  }
+
+  /// Moves the memory limit close to the size of the keyspace, and lets several consumers on one
+  /// node compete for the room that is left.
+  private mutating func drain(under squeeze: MemorySqueeze) async throws {
+    let (index, node) = (random.next(below: workload.groups.count), cluster.randomNode(&random))
+    let group = workload.groups[index]
+    squeeze.removeLimit()
+    try await create(group)
+    try await append(4, to: group.stream)
+    // Deliveries may exceed the limit by an eighth.
+    squeeze.setLimit(percent: random.pick([85, 90, 95, 99, 101, 120]), on: node)
+    await withDiscardingTaskGroup { [cluster, oracle] tasks in
+      for number in 0..<3 + random.next(below: 4) {
+        tasks.addTask { [random = random.split()] in
+          var client = StreamClient(cluster: cluster, random: random, fixedNode: node)
+          do {
+            try await client.compete(in: cluster.workload.groups[index], as: "c\(number % 3)")
+          } catch {
+            oracle.recordViolation("\(error)")
+          }
+        }
+      }
+    }
+  }
+
+  private mutating func compete(in group: GroupModel, as consumer: String) async throws {
+    let isOverLimit = workload.squeeze!.isExceeded(on: fixedNode!)
+    do {
+      let ids = try await readNew(in: group, as: consumer, count: 1)
+      if isOverLimit, ids?.isEmpty == false { oracle.count(.deliveryOverLimit) }
+    } catch let error as UnexpectedReply where error.reply.isError("NOGROUP") {}
   }
 
   mutating func create(_ group: GroupModel) async throws {

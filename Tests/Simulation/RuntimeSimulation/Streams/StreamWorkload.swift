@@ -13,8 +13,8 @@ import SimulatedIO
 ///
 /// Extents, record caches and cleaning thresholds are small, so that a run relocates its records
 /// many times. `StreamModel`, `GroupModel` and `LockModel` check the replies. A blocked reader must
-/// get a reply once there is a record for it, even if another consumer disconnects. After the
-/// liveness phase:
+/// get a reply once there is a record for it, even if another consumer disconnects. In a third of
+/// the runs, the clients run under a `MemorySqueeze`. After the liveness phase:
 ///
 /// - Every member reads all live records from its own log, and encodes the same snapshot.
 /// - No group has skipped a record, or has more pending records than its replies can explain.
@@ -42,6 +42,8 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
   let cappedLength: Int
   /// The kind of a third of the requests, so that requests of one kind often conflict.
   let preferredRequest: Int
+  /// Nil if the nodes have no memory limit.
+  let squeeze: MemorySqueeze?
   private(set) var cleaning = CleaningPolicy()
   /// The sessions that no client is using, each with its next request number.
   var idleSessions: [(id: Int, number: Int)] = []
@@ -76,6 +78,7 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
     let isSlow = random.oneIn(2) || plan.persistentFault == .slowFollower
     cleaning.bytesPerSecond = isSlow ? Self.lowCleaningRate : 64 << 20
     cleaning.interval = .milliseconds(random.pick([20, 200]))
+    squeeze = seed.isMultiple(of: 3) ? MemorySqueeze() : nil
     self.random = random
   }
 
@@ -87,8 +90,13 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
         self?.observe(entry: payload)
         return payload
       })
+    var configuration = configuration
+    // The limit of the process counts only if there is a `maxmemory`.
+    if squeeze != nil { configuration.options.stateBytesMax = 1 << 30 }
+    let usage = squeeze?.makeUsage(for: configuration.id) ?? KeyspaceUsage()
     return Node(
-      KeyspaceMachine(extentBytes: extentBytes), codec: CommandCodec(command: codec, output: nil),
+      KeyspaceMachine(usage: usage, extentBytes: extentBytes),
+      codec: CommandCodec(command: codec, output: nil),
       configuration: configuration)
   }
 
@@ -129,7 +137,11 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
   }
 
   func write(on node: NodeID, of cluster: Cluster) async -> Bool {
-    await servers.request(["SET", "liveness", "1"], to: node, retryingOn: cluster.tasks) == .ok
+    // The clients have finished, so this cannot release a write that waits for admission.
+    squeeze?.removeLimit()
+    let reply = await servers.request(
+      ["SET", "liveness", "1"], to: node, retryingOn: cluster.tasks)
+    return reply == .ok
   }
 
   /// Reads every record from the node's own log, and returns a hash of its keyspace.
