@@ -53,6 +53,7 @@ for group in $groups; do
       has prometheus || add prometheus
       has prometheus-redis-exporter || add prometheus-redis-exporter
       has systemd-analyze || add systemd
+      ruby -e 'require "redis"' 2>/dev/null || add ruby-redis
       has chromium || add chromium ;;
     containers)
       has micromamba || { echo "micromamba is not on PATH; install it first" >&2; exit 1; }

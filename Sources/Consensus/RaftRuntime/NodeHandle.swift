@@ -74,8 +74,11 @@ package final class NodeHandle: Sendable {
   /// Begins a graceful shutdown.
   package func stop() { host.execute { [loop] in loop.stop() } }
 
-  /// Makes the node report that it is shutting down, while a server drains its clients.
-  package func announceShutdown() { host.execute { [loop] in loop.announceShutdown() } }
+  /// Makes the node report that it is shutting down and transfer leadership, before a server drains
+  /// its clients. Call this on the event loop, where `completion` runs too.
+  package func resign(then completion: @escaping @Sendable () -> Void) {
+    loop.resign(then: completion)
+  }
 
   /// Releases the threads and files of a node that has stopped.
   package func shutdown() async {

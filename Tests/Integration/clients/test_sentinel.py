@@ -112,7 +112,7 @@ def test_subscribers_learn_the_new_master(cluster, protocol):
     client = redis.Redis(*endpoint(survivor), protocol=protocol, decode_responses=True)
     with client, client.pubsub() as events:
         events.subscribe("+switch-master", "+sdown")
-        events.psubscribe("*")
+        events.psubscribe("*-master")
         assert [events.get_message(timeout=TIMEOUT)["data"] for _ in range(3)] == [1, 2, 3]
         known = master_of(survivor)
         old.kill()
@@ -125,6 +125,38 @@ def test_subscribers_learn_the_new_master(cluster, protocol):
             name, _, old_port, host, port = direct["data"].split(" ")
             assert name == "raftlog" and old_port != port
             known = (host, int(port))
+
+
+def test_patterns_receive_only_the_events_that_they_match(cluster):
+    old = cluster.start().leader()
+    survivor = next(node for node in cluster if node is not old)
+    client = redis.Redis(*endpoint(survivor), decode_responses=True)
+    with client, client.pubsub() as events:
+        events.psubscribe("switch-master", "[-+]sdown", "[-+]sl?ve")
+        assert [events.get_message(timeout=TIMEOUT)["data"] for _ in range(3)] == [1, 2, 3]
+        cluster.wait_until(lambda: master_of(survivor), "the survivor knows the master")
+        old.kill()
+        replica = f"slave {old.client_address} {old.host} {old.client_port} @ raftlog "
+        while True:
+            event = events.get_message(timeout=TIMEOUT)
+            assert (event["pattern"], event["channel"]) == ("[-+]sl?ve", "+slave")
+            if event["data"].startswith(replica):
+                break
+        host, port = event["data"].removeprefix(replica).split(" ")
+        assert (host, int(port)) in map(endpoint, cluster.running)
+
+
+def test_stopping_leader_closes_connections_only_after_the_transfer(cluster):
+    # The transfer is abandoned after an election timeout, which must suffice on a busy host.
+    old = cluster.start("--election-timeout", "1s").leader()
+    cluster.converge()
+    term = old.status()["term"]
+    with resp.Connection(old.client_port) as idle:
+        assert idle.call(b"PING") == b"+PONG\r\n"
+        old.process.terminate()
+        assert idle.read_until_closed() == b""
+        assert max(node.status()["term"] for node in cluster if node is not old) > term
+    assert old.wait() == Exit.OK
 
 
 def test_node_without_a_quorum_names_no_master(cluster):
@@ -162,6 +194,8 @@ def test_malformed_requests_get_errors_and_subscribe_to_nothing(cluster):
             (b"SENTINEL HELP", b"*8\r\n+SENTINEL CKQUORUM"),
             (b"SUBSCRIBE +switch-master news", b"-ERR pub/sub is supported only for Sentinel"),
             (b"PSUBSCRIBE news.*", b"-ERR pub/sub is supported only for Sentinel"),
+            (b"PSUBSCRIBE " + b"*" * 65, b"-ERR pub/sub is supported only for Sentinel"),
+            (b"PSUBSCRIBE " + many, b"-ERR too many subscriptions"),
             (b"SUBSCRIBE " + many, b"-ERR too many subscriptions"),
             (b"UNSUBSCRIBE", b"*3\r\n$11\r\nunsubscribe\r\n$-1\r\n:0\r\n"),
             (b"SUBSCRIBE +sdown", b"*3\r\n$9\r\nsubscribe\r\n$6\r\n+sdown\r\n:1\r\n"),

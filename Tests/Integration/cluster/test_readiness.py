@@ -72,6 +72,7 @@ def test_node_with_hung_disk_is_not_ready_and_releases_clients(cluster, fault_li
         disks[node].hang()
         assert writer.call(b"SET", b"key", b"value").startswith(b"-UNKNOWNOUTCOME")
         assert reader.read_reply().startswith(b"-CLUSTERDOWN")
+        assert reader.read_until_closed() == writer.read_until_closed() == b""
     assert_not_ready(node, "diskStalled")
 
     disks[node].delay(0)
@@ -96,9 +97,10 @@ def test_removed_node_says_so_and_does_not_wait_for_a_leader(cluster, is_down):
         with reader:
             assert reader.read_reply().startswith(b"-CLUSTERDOWN this node was removed")
     assert_not_ready(node, "removed")
-    with Connection(node.client_port) as client:
-        for command in [(b"SET", b"key", b"value"), (b"GET", b"key")]:
+    for command in [(b"SET", b"key", b"value"), (b"GET", b"key")]:
+        with Connection(node.client_port) as client:
             assert client.call(*command).startswith(b"-CLUSTERDOWN this node was removed")
+            assert client.read_until_closed() == b""
     node.stop()
     cluster.stop()
 

@@ -18,8 +18,12 @@ final class RedisConnection: ChannelDuplexHandler, @unchecked Sendable {
   /// Whether `disconnect` was called, as opposed to the server closing the connection.
   private(set) var wasDisconnected = false
 
-  init(to service: ClientService, on host: SimulatedHost) throws {
+  /// Returns whether the node has been in an outage since the connection was opened.
+  let hasSeenOutage: () -> Bool
+
+  init(to service: ClientService, on host: SimulatedHost, _ outages: OutageWatch) throws {
     self.host = host
+    hasSeenOutage = outages.observe()
     try channel.pipeline.syncOperations.addHandlers([self, service.makeHandler()])
     channel.connect(to: try SocketAddress(unixDomainSocketPath: "client"), promise: nil)
   }

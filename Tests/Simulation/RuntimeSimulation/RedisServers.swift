@@ -20,7 +20,7 @@ final class RedisServers: @unchecked Sendable {
 
   private let oracle: RuntimeOracle
   private var options = ServerOptions(host: "", port: 0)
-  private var servers: [NodeID: (host: SimulatedHost, service: ClientService)] = [:]
+  private var servers: [NodeID: (SimulatedHost, ClientService, OutageWatch)] = [:]
   private var connections: [NodeID: [RedisConnection]] = [:]
 
   init(_ plan: RuntimePlan, _ oracle: RuntimeOracle) {
@@ -31,7 +31,7 @@ final class RedisServers: @unchecked Sendable {
   /// Starts the server of a node that has just started.
   func start(_ node: Node, on host: SimulatedHost, _ services: KeyspaceServices? = nil) {
     let service = ClientService(node, on: host, options, logger: oracle.logger, services: services)
-    servers[node.configuration.id] = (host, service)
+    servers[node.configuration.id] = (host, service, OutageWatch(node, on: host))
   }
 
   func disconnectClients(of node: NodeID) {
@@ -43,9 +43,9 @@ final class RedisServers: @unchecked Sendable {
   func withConnection<Value>(to node: NodeID, _ body: (RedisConnection) async throws -> Value) async
     -> Value?
   {
-    guard let (host, service) = servers[node], host.isUp else { return nil }
+    guard let (host, service, outages) = servers[node], host.isUp else { return nil }
     do {
-      let connection = try RedisConnection(to: service, on: host)
+      let connection = try RedisConnection(to: service, on: host, outages)
       connections[node, default: []].append(connection)
       defer {
         connection.disconnect()
@@ -59,13 +59,20 @@ final class RedisServers: @unchecked Sendable {
   }
 
   /// Waits for the next reply. Returns nil if the client was disconnected first.
+  ///
+  /// A node in an outage may close the connection, but only after it has answered every command
+  /// that it executes. The others count as rejected, so the history fails if one has an effect.
   func nextReply(on connection: RedisConnection) async throws -> Reply? {
     if let reply = try await connection.nextReply() { return reply }
-    if !connection.wasDisconnected {
+    if connection.wasDisconnected {
+      oracle.count(.clientDisconnect)
+      return nil
+    }
+    if !connection.hasSeenOutage() {
       oracle.recordViolation("the server closed a connection without replying")
     }
-    oracle.count(.clientDisconnect)
-    return nil
+    oracle.count(.eviction)
+    return .error("CLUSTERDOWN connection closed")
   }
 
   /// Sends a pipeline of commands, and waits for their replies.
@@ -158,10 +165,27 @@ extension RedisServerWorkload {
 
   func disconnectClients(of node: NodeID) { servers.disconnectClients(of: node) }
 
+  /// Also holds an idle connection, which the outage must close, and a `READONLY` one, which it
+  /// must not.
   func waitForEntries(on node: NodeID, of cluster: RuntimeCluster<Self>) async {
-    let reply = await servers.request(["XREAD", "BLOCK", "0", "STREAMS", "s", "$"], to: node)
-    if servers.classify(reply) != .rejected {
-      cluster.oracle.recordViolation("a blocked reader was released without CLUSTERDOWN")
+    let (servers, oracle) = (servers, cluster.oracle)
+    _ = await servers.withConnection(to: node) { idle in
+      await servers.withConnection(to: node) { local in
+        let predatesOutage = !idle.hasSeenOutage()
+        _ = try await servers.request([["READONLY"]], on: local)
+        await servers.withConnection(to: node) { reader in
+          try reader.send(RedisConnection.encode(["XREAD", "BLOCK", "0", "STREAMS", "s", "$"]))
+          if servers.classify(try await reader.nextReply()) != .rejected {
+            oracle.recordViolation("a blocked reader was released without CLUSTERDOWN")
+          }
+          guard predatesOutage else { return }
+          // These waits end only when the server closes the connections.
+          for connection in [reader, idle] { _ = try await connection.nextReply() }
+        }
+        if try await servers.request([["PING"]], on: local) != [.simple("PONG")] {
+          oracle.recordViolation("an outage closed a READONLY connection")
+        }
+      }
     }
   }
 

@@ -12,8 +12,8 @@ extension RuntimeCluster {
   private static var outageDuration: Duration { .seconds(20) }
 
   /// Disables one member of a converged cluster. By the end of the fault, that member must not be
-  /// ready and must have ended all requests, although clients have no timeouts. No node outside the
-  /// cluster may be ready either.
+  /// ready and must have ended all requests and connections, although clients have no timeouts. No
+  /// node outside the cluster may be ready either.
   func checkOutage(_ random: inout SplitMix64) throws {
     let members = answer("status") { [self] () -> [Member] in
       guard let leader = lastLeader else { return [] }

@@ -20,6 +20,7 @@ enum RuntimeEvent: String, SimulationEvent, CaseIterable {
   case relocation = "relocation entries applied"
   case staleRelocation = "relocations that raced with a removal"
   case clientDisconnect = "clients disconnected during a request"
+  case eviction = "requests on connections closed by an outage"
   case archiveChange = "objects archived or deleted"
   case deposedArchiveChange = "archive changes by deposed leaders"
   case archiveFault = "archive store faults"

@@ -102,12 +102,13 @@ final class ReadinessMonitor: @unchecked Sendable {
     let readiness = evaluate(member, status)
     let isStuck =
       areWritesStalled || isUnconfirmed || (!isCurrent && applied.stalledFor > grace)
+    let start = self.outage?.start ?? now
     let outage: Outage? =
       if readiness.reason == .removed {
-        Outage(readiness: readiness, cutoff: now)
+        Outage(readiness: readiness, start: start, cutoff: now)
       } else if isStuck, !readiness.isReady {
         // Each request gets a grace period of its own, because the outage may just have ended.
-        Outage(readiness: readiness, cutoff: now - grace)
+        Outage(readiness: readiness, start: start, cutoff: now - grace)
       } else {
         nil
       }

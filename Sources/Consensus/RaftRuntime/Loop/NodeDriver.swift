@@ -38,6 +38,10 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   private var isStopping = false
   /// True once a graceful shutdown has been requested or announced.
   private var isShutdownAnnounced = false
+  /// Set when the leadership transfer of a shutdown has ended. Until this time, followers may not
+  /// know the new term and still forward proposals to this node. If it closed its connections
+  /// earlier, the outcome of those proposals would be unknown.
+  private var forwardingEnd: Duration?
   /// The error to report when the log has closed.
   private var failure: NodeError?
   /// The reason with which requests are rejected once the node has stopped.
@@ -166,7 +170,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     return readiness
   }
 
-  func announceShutdown() {
+  private func announceShutdown() {
     isShutdownAnnounced = true
     reporter.record(.shuttingDown)
   }
@@ -336,24 +340,32 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
 
   // MARK: Shutdown
 
+  /// Announces a shutdown and makes one attempt to transfer leadership. Calls `completion` when the
+  /// attempt has ended, or at once if there is none to make. The node keeps serving requests.
+  func resign(then completion: @escaping @Sendable () -> Void) {
+    announceShutdown()
+    guard forwardingEnd == nil, let member = stage.member,
+      let successor = member.node.status.successor
+    else { return completion() }
+    let timeout = member.node.operationTimeout
+    member.membership.transferLeadership(to: successor) { [self] _ in
+      forwardingEnd = host.now + timeout
+      completion()
+    }
+  }
+
   /// Stops gracefully: transfers leadership, completes pending writes and closes the log.
   func stop() {
     guard !isStopping else { return }
     isStopping = true
-    announceShutdown()
     guard let member = stage.member else { return finish(nil) }
     proposals.close()
-    let timeout = member.node.operationTimeout
-    let drainTimeout = max(timeout, Self.drainTimeoutMin)
-    guard let successor = member.node.status.successor else {
-      return closeWhenDrained(until: host.now + drainTimeout)
-    }
-    member.membership.transferLeadership(to: successor) { [self] _ in
-      // Followers forward proposals to this node until they learn of the new term. If it closed its
-      // connections now, the outcome of those proposals would be unknown.
-      host.execute(at: host.now + timeout) { [self] in
-        closeWhenDrained(until: host.now + drainTimeout)
+    let drainTimeout = max(member.node.operationTimeout, Self.drainTimeoutMin)
+    resign { [self] in
+      guard let forwardingEnd, host.now < forwardingEnd else {
+        return closeWhenDrained(until: host.now + drainTimeout)
       }
+      host.execute(at: forwardingEnd) { [self] in closeWhenDrained(until: host.now + drainTimeout) }
     }
   }
 
@@ -414,11 +426,12 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
 
 extension Status {
   /// The best target for a leadership transfer: the voter with the highest match index among the
-  /// peers in the `replicating` state. Nil if there is no such voter or this node is not the
-  /// leader.
+  /// responsive peers in the `replicating` state. Nil if there is no such voter or this node is not
+  /// the leader.
   fileprivate var successor: NodeID? {
     guard role == .leader else { return nil }
-    return peers.filter { $0.state == .replicating && configuration.configuration.isVoter($0.id) }
-      .max { $0.match < $1.match }?.id
+    return peers.filter {
+      $0.state == .replicating && $0.isResponsive && configuration.configuration.isVoter($0.id)
+    }.max { $0.match < $1.match }?.id
   }
 }

@@ -1,7 +1,7 @@
 import RESPCodec
 import RaftLog
 
-/// Answers Sentinel requests, and publishes `+switch-master` when the master changes.
+/// Answers Sentinel requests, and publishes events when the master changes.
 ///
 /// Use the service only on its event loop.
 final class SentinelService: @unchecked Sendable {
@@ -69,26 +69,28 @@ final class SentinelService: @unchecked Sendable {
         serviceName: options.sentinelName, id: log.configuration.id, status: try? log.status(),
         readiness: log.readiness())
       host.execute { [self] in
-        announce(view)
-        for waiter in exchange(&waiters, with: []) { waiter(view) }
+        announce(view) { [self] in
+          for waiter in exchange(&waiters, with: []) { waiter(view) }
+        }
       }
     }
   }
 
-  private func announce(_ view: SentinelView) {
+  private func announce(_ view: SentinelView, then completion: @escaping @Sendable () -> Void) {
     guard view.master != nil else {
       hasMissedMaster = announced == nil
-      return
+      return completion()
     }
     let previous = exchange(&announced, with: view) ?? view
     let addresses = [previous, view].map { $0.masterAddress(local: nil) ?? ("", 0) }
-    guard exchange(&hasMissedMaster, with: false) || addresses[0] != addresses[1] else { return }
-    for client in subscribers.compactMap({ clients[$0] }) where !client.subscriptions.isEmpty {
-      guard let old = previous.masterAddress(local: client.localEndpoint),
-        let new = view.masterAddress(local: client.localEndpoint)
-      else { continue }
-      let event = "\(options.sentinelName) \(old.host) \(old.port) \(new.host) \(new.port)"
-      client.push(client.subscriptions.messages(forSwitch: event))
+    guard exchange(&hasMissedMaster, with: false) || addresses[0] != addresses[1] else {
+      return completion()
     }
+    let publish: @Sendable (ClientHandler) -> Void = { client in
+      let events = view.events(since: previous, local: client.localEndpoint)
+      let messages = events.flatMap(client.subscriptions.messages)
+      if !messages.isEmpty { client.push(.pushes(messages)) }
+    }
+    clients.visit(subscribers.sorted()[...], on: host, publish, then: completion)
   }
 }

@@ -3,17 +3,17 @@ import RESPKeyspace
 
 /// The Sentinel events to which one connection has subscribed.
 ///
-/// Only `+switch-master` is ever published. Clients subscribe to other events in the same command,
-/// so those are accepted too. Any other channel is an error, because an application that expects
-/// general pub/sub would wait forever.
+/// Clients also subscribe to events that are never published, so any name of that form is accepted.
+/// Other names are errors, because an application that expects general pub/sub would wait forever.
+/// The limits on the number and the length of the names also bound the work of matching patterns.
 struct SentinelSubscriptions {
+  typealias Event = (channel: String, message: String)
+
   private var channels: [[UInt8]] = []
-  /// Empty, or the pattern `*`.
   private var patterns: [[UInt8]] = []
 
-  private static let channelsMax = 32
-  private static let channelBytesMax = 64
-  private static let switchMaster = Array("+switch-master".utf8)
+  private static let countMax = 32
+  private static let nameBytesMax = 64
 
   var isEmpty: Bool { channels.isEmpty && patterns.isEmpty }
 
@@ -35,15 +35,14 @@ struct SentinelSubscriptions {
     let isPattern = command == .psubscribe
     var (updated, confirmations) = (self, [[Reply]]())
     for name in names {
-      let isEvent = name.count <= Self.channelBytesMax && "+-".utf8.contains(name.first ?? 0)
-      guard isPattern ? name.elementsEqual("*".utf8) : isEvent else {
+      guard Self.mayNameEvent(name, isPattern: isPattern) else {
         throw CommandError(
-          "ERR pub/sub is supported only for Sentinel events, such as +switch-master, and the "
-            + "pattern *; use a stream instead")
+          "ERR pub/sub is supported only for Sentinel events, such as +switch-master, and patterns "
+            + "for them of up to \(Self.nameBytesMax) bytes; use a stream instead")
       }
       if !updated[isPattern].contains(name) { updated[isPattern].append(name) }
-      guard updated.channels.count <= Self.channelsMax else {
-        throw CommandError("ERR too many subscriptions (limit \(Self.channelsMax))")
+      guard updated.count <= Self.countMax else {
+        throw CommandError("ERR too many subscriptions (limit \(Self.countMax))")
       }
       confirmations.append(updated.confirmation(command, .bulk(name)))
     }
@@ -61,12 +60,23 @@ struct SentinelSubscriptions {
     return .pushes(confirmations.isEmpty ? [confirmation(command, .null)] : confirmations)
   }
 
-  /// Returns the messages that deliver a `+switch-master` event to this connection.
-  func messages(forSwitch event: String) -> Reply {
-    let body = [Reply.bulk(Self.switchMaster), .bulk(event)]
-    let direct = channels.contains(Self.switchMaster) ? [[Reply.bulk("message")] + body] : []
-    return .pushes(direct + patterns.map { [.bulk("pmessage"), .bulk($0)] + body })
+  /// Returns the messages that deliver an event to this connection.
+  func messages(for event: Event) -> [[Reply]] {
+    let channel = Array(event.channel.utf8)
+    let body = [Reply.bulk(channel), .bulk(event.message)]
+    let direct = channels.contains(channel) ? [[Reply.bulk("message")] + body] : []
+    let matching = patterns.filter { channel.matches(glob: $0) }
+    return direct + matching.map { [.bulk("pmessage"), .bulk($0)] + body }
   }
+
+  /// Event names begin with a sign. node-redis omits it from `switch-master`.
+  private static func mayNameEvent(_ name: [UInt8], isPattern: Bool) -> Bool {
+    guard let first = name.first, name.count <= nameBytesMax else { return false }
+    return (isPattern ? "+-*?[\\" : "+-").utf8.contains(first)
+      || name.elementsEqual("switch-master".utf8)
+  }
+
+  private var count: Int { channels.count + patterns.count }
 
   private subscript(isPattern: Bool) -> [[UInt8]] {
     get { isPattern ? patterns : channels }
@@ -74,6 +84,6 @@ struct SentinelSubscriptions {
   }
 
   private func confirmation(_ command: ServerCommand, _ name: Reply) -> [Reply] {
-    [.bulk(command.rawValue), name, .integer(Int64(channels.count + patterns.count))]
+    [.bulk(command.rawValue), name, .integer(Int64(count))]
   }
 }

@@ -141,6 +141,7 @@ struct ConnectionStateMachine: ~Copyable {
   var hasUnsentReplies: Bool { !outbox.isBacklogEmpty || remainder != nil || isEvaluatingReplies }
   /// Whether reading has paused because of the requests that wait to be processed.
   var isInputFull: Bool { inbox.unparsedBytes >= Self.unparsedBytesMax }
+  var isBusy: Bool { if case .inFlight = state { true } else { false } }
   var isClosed: Bool { if case .closed = state { true } else { false } }
 
   /// Returns whether to read more input, given whether the channel can accept more replies.

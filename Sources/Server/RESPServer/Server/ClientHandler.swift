@@ -60,6 +60,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var pin: LogPin?
   /// The next part of a long reply, while it waits for the client to read the earlier parts.
   private var pausedReply: StreamedReply?
+  /// The outage because of which the connection closes after its current operation.
+  private(set) var eviction: Outage?
   private let connectedAt: Duration
   private var lastReadAt: Duration
 
@@ -78,6 +80,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private static let slowClientTimeout = TimeAmount.seconds(60)
   /// How long to wait for the client to close the connection after the server half-closes it.
   private static let lingerTimeout = TimeAmount.seconds(2)
+  /// How long a connection is safe from an outage that begins just after it was opened, so that a
+  /// tool has time to send its request.
+  private static let evictionAgeMin = Duration.seconds(1)
   /// The size of the write buffer above which the next part of a reply is not loaded yet.
   private static let streamedBytesMax = 1 << 20
   /// The number of bytes that may be written before the write buffer is sampled again.
@@ -279,6 +284,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   private func resumeProcessing() {
     clearBlockedState()
+    if eviction != nil { connection.drainAndClose() }
     process()
   }
 
@@ -339,13 +345,6 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   // MARK: Blocking commands
-
-  /// Ends a blocked read with an error if it has waited too long for the end of an outage.
-  func releaseBlockedRead(in outage: Outage) {
-    guard case .poll(let poll) = blockedState, let since = poll.blockedSince, since <= outage.cutoff
-    else { return }
-    poll.end(with: outage.error.reply)
-  }
 
   private func startServerRequest(_ request: ServerRequest, _ ticket: ConnectionStateMachine.Ticket)
   {
@@ -437,6 +436,31 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     guard !connection.isClosing else { return }
     connection.enqueue(messages)
     process()
+  }
+
+  // MARK: Outages
+
+  /// Evicts a connection that predates the outage. A later one may be an operator's, so it stays
+  /// until one of its key commands fails. A blocked read fails, because it would miss new records.
+  func handle(_ outage: Outage) {
+    if connectedAt < outage.start, connectedAt + Self.evictionAgeMin <= service.host.now {
+      evict(in: outage)
+    }
+    guard case .poll(let poll) = blockedState, let since = poll.blockedSince,
+      eviction != nil || since <= outage.cutoff
+    else { return }
+    evict(in: outage)
+    poll.end(with: outage.error.reply)
+  }
+
+  /// Closes the connection once its requests have their replies, because Sentinel clients look for
+  /// another node only then. A `READONLY` connection stays, because it can still read.
+  func evict(in outage: Outage) {
+    guard eviction == nil, !connection.client.readsLocally else { return }
+    eviction = outage
+    if case .replication(let task) = blockedState { task.cancel() }
+    // Keep reading during an operation, so that the requests that arrive meanwhile get errors too.
+    if !connection.isBusy { drainAndClose() }
   }
 
   // MARK: Closing

@@ -123,6 +123,7 @@ final class ClientOperation: @unchecked Sendable {
   // MARK: Execution
 
   func start() {
+    if client.eviction != nil, failIfEvicted() { return }
     switch work {
     case .admit(let batch): admit(batch)
     case .write(let entry, _):
@@ -150,6 +151,19 @@ final class ClientOperation: @unchecked Sendable {
         finishAttempt(with: .success(makeOutput(pending)))
       }
     }
+  }
+
+  /// Fails the operation if the outage has already outlasted `leaderTimeout`. Otherwise each batch
+  /// of a pipeline would wait again before the connection could close.
+  private func failIfEvicted() -> Bool {
+    // The transaction has been applied, so the error would be false.
+    if case .evaluateReplies = work { return false }
+    guard let outage = client.eviction,
+      service.host.now >= outage.cutoff + service.options.leaderTimeout
+    else { return false }
+    releaseAdmission()
+    fail(with: outage.error.reply)
+    return true
   }
 
   private func admit(_ batch: RequestBatch) {
@@ -278,6 +292,7 @@ final class ClientOperation: @unchecked Sendable {
       let error = service.log.runtime.explain(failure)
       guard !shouldRetry(after: error) else { return retryLater() }
       releaseAdmission(isOutcomeUnknown: error.mayHaveTakenEffect)
+      if let outage = service.log.runtime.outage { client.evict(in: outage) }
       fail(with: error.reply)
     }
   }

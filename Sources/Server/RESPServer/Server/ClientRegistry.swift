@@ -28,8 +28,6 @@ final class ClientRegistry: @unchecked Sendable {
   private var closedConnectionRequestCount: UInt64 = 0
   /// The number of clients blocked in `XREAD BLOCK`.
   var blockedCount: Int { handlers.values.count { $0.isBlockedOnStreams } }
-  /// Whether a timer is running that releases blocked clients during an outage.
-  var isWatchingBlockedClients = false
   var count: Int { handlers.count }
   /// The number of connections accepted since startup.
   var acceptedCount: UInt64 { lastID }
@@ -39,6 +37,8 @@ final class ClientRegistry: @unchecked Sendable {
   var memoryBytes: Int { chargedBytes.load(ordering: .relaxed) }
   /// The totals since startup that `INFO` reports.
   var traffic = (inputBytes: 0, outputBytes: 0, rejectedConnections: 0)
+
+  private static let visitsPerTurnMax = 64
 
   init(memoryBytesMax: Int) { self.memoryBytesMax = memoryBytesMax }
 
@@ -60,6 +60,21 @@ final class ClientRegistry: @unchecked Sendable {
     updateGuarantee()
     closedConnectionRequestCount += handler.requestCount
     completeShutdownIfDrained()
+  }
+
+  /// Calls `body` for each of the clients `ids`, by default all, that is still connected, and then
+  /// `completion`. Pauses after every few clients, so that thousands do not hold the event loop.
+  func visit(
+    _ ids: ArraySlice<UInt64>? = nil, on host: any NodeHost,
+    _ body: @escaping @Sendable (ClientHandler) -> Void,
+    then completion: @escaping @Sendable () -> Void
+  ) {
+    let ids = ids ?? handlers.keys.sorted()[...]
+    for id in ids.prefix(Self.visitsPerTurnMax) { handlers[id].map(body) }
+    guard ids.count > Self.visitsPerTurnMax else { return completion() }
+    host.execute(at: host.now + .milliseconds(1)) { [self] in
+      visit(ids.dropFirst(Self.visitsPerTurnMax), on: host, body, then: completion)
+    }
   }
 
   private func updateGuarantee() {
@@ -93,10 +108,9 @@ final class ClientRegistry: @unchecked Sendable {
   // MARK: Shutdown
 
   /// Closes each connection after it has processed the requests already received.
-  func beginShutdown() {
+  func beginShutdown(on host: any NodeHost) {
     isShuttingDown = true
-    for handler in all { handler.drainAndClose() }
-    completeShutdownIfDrained()
+    visit(on: host, { $0.drainAndClose() }, then: completeShutdownIfDrained)
   }
 
   func disconnectAll() { for handler in all { handler.disconnect() } }

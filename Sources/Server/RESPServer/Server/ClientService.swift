@@ -41,6 +41,7 @@ package final class ClientService: Sendable {
     clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax)
     sentinel = SentinelService(log, on: host, options, clients)
     admission = WriteAdmission(log, logger: logger)
+    host.execute(watchForOutage)
   }
 
   /// Creates the handler for a new connection. Call this on the event loop.
@@ -48,17 +49,12 @@ package final class ClientService: Sendable {
 
   var isOverClientLimit: Bool { clients.count > options.clientsMax }
 
-  /// Checks periodically, for as long as any client is blocked on streams, whether the node
-  /// is in an outage. Those clients would miss new entries, so they are told to use another node.
-  /// Call this on the event loop.
-  func watchBlockedReaders() {
-    guard !exchange(&clients.isWatchingBlockedClients, with: true) else { return }
+  /// Checks periodically whether the node is in an outage, and if so, tells each connection.
+  private func watchForOutage() {
+    guard log.outcome == nil else { return }
     host.execute(at: host.now + .milliseconds(250)) { [self] in
-      clients.isWatchingBlockedClients = false
-      if let outage = log.runtime.outage {
-        for handler in clients.all { handler.releaseBlockedRead(in: outage) }
-      }
-      if log.outcome == nil, clients.blockedCount > 0 { watchBlockedReaders() }
+      guard let outage = log.runtime.outage else { return watchForOutage() }
+      clients.visit(on: host, { $0.handle(outage) }, then: watchForOutage)
     }
   }
 

@@ -99,18 +99,20 @@ package final class RESPServer: Service, @unchecked Sendable {
     }
   }
 
-  /// Stops accepting connections and closes the open ones after processing their pending requests.
-  /// Connections that are still open after `shutdownGracePeriod` are closed forcibly. This method
-  /// returns without waiting for the connections to close.
+  /// Transfers leadership, stops accepting connections and closes the open ones after processing
+  /// their pending requests. Connections that are still open after `shutdownGracePeriod` are closed
+  /// forcibly. This method returns without waiting for the connections to close.
   package func stop() {
-    service.log.runtime.announceShutdown()
     let isScheduled = host.execute { [self] in
       guard !isStopping else { return }
       isStopping = true
-      listener?.close(promise: nil)
-      service.clients.beginShutdown()
-      host.execute(at: host.now + Self.shutdownGracePeriod) { [service] in
-        service.clients.disconnectAll()
+      // For as long as this node leads, the other nodes send Sentinel clients to it.
+      service.log.runtime.resign { [self] in
+        listener?.close(promise: nil)
+        service.clients.beginShutdown(on: host)
+        host.execute(at: host.now + Self.shutdownGracePeriod) { [service] in
+          service.clients.disconnectAll()
+        }
       }
     }
     // If scheduling failed, the host has already shut down and closed all connections.

@@ -8,7 +8,7 @@ protocol ServerRuntime: Sendable {
   // For failing and draining clients.
   var outage: Outage? { get }
   func explain(_ error: ReplicatedLogError) -> ReplicatedLogError
-  func announceShutdown()
+  func resign(then completion: @escaping @Sendable () -> Void)
 
   // For expiry, log cleaning and writes to a full disk.
   var leaderTerm: Term? { get }

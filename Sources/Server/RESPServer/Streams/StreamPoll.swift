@@ -71,7 +71,6 @@ final class StreamPoll: @unchecked Sendable {
   func didBlock() {
     guard client.isWaiting(for: ticket), blockedSince == nil else { return }
     blockedSince = service.host.now
-    service.watchBlockedReaders()
     guard let timeout = request.command.blockingRead?.blockMilliseconds, timeout > 0 else { return }
     timer = loop.scheduleTask(in: .milliseconds(timeout)) { [self] in end(with: .nullArray) }
   }
