@@ -17,11 +17,13 @@ package enum HostLane: Hashable, Sendable, CaseIterable {
   case reader
   /// Runs the state machine.
   case stateMachine
+  /// Runs slow reads on a copy of the state. Its thread starts on first use.
+  case query
   /// Calls the archive's store, which may block indefinitely. Its thread starts on first use.
   case archive
 
   /// The lanes that every node uses, and that a shutdown waits for.
-  package static var essential: [HostLane] { allCases.filter { $0 != .archive } }
+  package static var essential: [HostLane] { allCases.filter { $0 != .query && $0 != .archive } }
 }
 
 /// The environment of a node: an event loop, clocks, lanes for blocking work and the network.
@@ -51,15 +53,15 @@ package protocol NodeHost: AnyObject, Sendable {
   func execute(at time: Duration, _ work: @escaping @Sendable () -> Void)
   /// Submits work to a lane.
   ///
-  /// - Returns: False if the host has shut down or cannot start the archive lane's thread. The work
-  ///   then never runs.
+  /// - Returns: False if the host has shut down or cannot start the lane's thread. The work then
+  ///   never runs.
   @discardableResult
   func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool
   /// Returns a number that increases whenever a lane starts a work item, or nil while it is idle.
   func progress(of lane: HostLane) -> UInt64?
   /// Blocks the calling lane, to throttle its disk I/O.
   func sleep(_ time: Duration)
-  /// Stops accepting work and waits for the submitted work to finish, except on the archive lane.
+  /// Stops accepting work and waits for the submitted work of the loop and the essential lanes.
   func shutdown() async
   /// Registers a handler that runs on the event loop if the loop's owner shuts it down before
   /// `shutdown` is called. Call this on the event loop.

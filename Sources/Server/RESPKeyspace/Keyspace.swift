@@ -78,6 +78,9 @@ package struct Keyspace: Sendable {
   package var changedStreams: StreamChanges?
   /// The number of records that the current request may still deliver to consumers.
   var deliveryBudget = 0
+  /// Whether the current entry is subject to the limits on `~` trimming, on expiry and on the steps
+  /// of reads. An entry of an earlier version is not, so that a replay has the original result.
+  var limitsWork = true
   /// Whether a consumer group has changed since this property was last cleared.
   var hasGroupChanged = false
 
@@ -197,9 +200,13 @@ package struct Keyspace: Sendable {
     } else {
       deletions.recordAll(at: version)
     }
-    if count >= BackgroundRelease.countMin {
+    if usedBytes >= BackgroundRelease.bytesMin {
       BackgroundRelease.release(
-        (exchange(&items, with: [:]), exchange(&keysBySerial, with: SortedMap())))
+        (
+          exchange(&items, with: [:]), exchange(&keysBySerial, with: SortedMap()),
+          exchange(&streamKeys, with: SortedMap()), exchange(&keyDeadlines, with: DeadlineQueue()),
+          exchange(&trimDeadlines, with: DeadlineQueue())
+        ))
     }
     (items, keysBySerial, streamKeys, usedBytes) = ([:], SortedMap(), SortedMap(), 0)
     (keyDeadlines, trimDeadlines) = (DeadlineQueue(), DeadlineQueue())

@@ -26,6 +26,8 @@ final class RedisServers: @unchecked Sendable {
   init(_ plan: RuntimePlan, _ oracle: RuntimeOracle) {
     self.oracle = oracle
     options.leaderTimeout = plan.leaderTimeout
+    // In a quarter of the runs, every read counts as slow and runs on a copy of the keyspace.
+    if plan.clients == 3 { options.inlineStepsMax = 0 }
   }
 
   /// Starts the server of a node that has just started.

@@ -29,9 +29,9 @@ import Testing
       .command(Shell.arguments("SET k v")),
       .exec([Shell.arguments("INCR n"), Shell.arguments("INCR n")]),
     ]
-    var version3Entry = Self.version1Entry
-    version3Entry[4] = 3
-    #expect(Transaction(time: 258, requests: requests).encoded.array == version3Entry)
+    var version4Entry = Self.version1Entry
+    version4Entry[4] = 4
+    #expect(Transaction(time: 258, requests: requests).encoded.array == version4Entry)
     var keyspace = Keyspace()
     let replies = keyspace.apply(try #require(try decode(Self.version1Entry)), at: 1).map(\.reply)
     #expect(replies == [.ok, .array([.integer(1), .integer(2)])])

@@ -23,8 +23,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   /// The node's event loop. A server can share it to avoid thread switches.
   package let loop: any EventLoop
   private let workers: [HostLane: Worker]
-  /// The thread of the archive lane, once that lane has been used.
-  private let archiveWorker = Mutex<Worker?>(nil)
+  /// The threads of the lanes that are not essential, once they have been used.
+  private let optionalWorkers = Mutex<[HostLane: Worker]>([:])
   package let messageQueue: LogMessageQueue?
   /// A logger that never blocks, because it writes to `messageQueue`.
   package let logger: Logger
@@ -141,14 +141,14 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   @discardableResult
   package func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool {
     if let worker = workers[lane] { return worker.enqueue(work) }
-    return archiveWorker.withLock { worker in
-      if worker == nil, !isShutDown.withLock({ $0 }) { worker = try? Worker() }
-      return worker?.enqueue(work) ?? false
+    return optionalWorkers.withLock { workers in
+      if workers[lane] == nil, !isShutDown.withLock({ $0 }) { workers[lane] = try? Worker() }
+      return workers[lane]?.enqueue(work) ?? false
     }
   }
 
   package func progress(of lane: HostLane) -> UInt64? {
-    (workers[lane] ?? archiveWorker.withLock { $0 })?.progress
+    (workers[lane] ?? optionalWorkers.withLock { $0[lane] })?.progress
   }
 
   package func sleep(_ time: Duration) { BlockingThread.sleep(for: time) }
@@ -159,8 +159,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     // Drain the event loop first, because its remaining tasks may submit work to the lanes.
     if let shared { await shared.close() } else { try? await loop.submit {}.get() }
     for lane in HostLane.essential { await workers[lane]!.shutdown() }
-    // Do not wait for the store, which may never respond.
-    archiveWorker.withLock { $0?.stop() }
+    // Do not wait for the store, which may never respond, or for a read without a client.
+    optionalWorkers.withLock { for worker in $0.values { worker.stop() } }
     try? await group?.shutdownGracefully()
     await messageQueue?.flush()
   }

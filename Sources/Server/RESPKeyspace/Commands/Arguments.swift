@@ -16,6 +16,12 @@ package struct Arguments: ~Escapable {
   private let payloadOffset: Int
   package let count: Int
   private var cursor: Cursor
+  private var keywordCount = 0
+
+  /// The most keywords that match in a client request. Options can be repeated, and matching them
+  /// is too slow for a request that consists of nothing else.
+  static let keywordsMax = 1024
+  var hasTooManyKeywords: Bool { keywordCount >= Self.keywordsMax && !parsed.isEmpty }
 
   /// The location of the next argument.
   private struct Cursor {
@@ -83,11 +89,11 @@ package struct Arguments: ~Escapable {
   /// Consumes the next argument if it matches the uppercase `keyword`, ignoring case.
   @_lifetime(self: copy self)
   package mutating func consumeKeyword(_ keyword: String) -> Bool {
-    guard !isAtEnd else { return false }
+    guard !isAtEnd, !hasTooManyKeywords else { return false }
     let saved = cursor
     let isMatch =
       parsed.isEmpty ? nextEncoded().matchesKeyword(keyword) : next().matchesKeyword(keyword)
-    if !isMatch { cursor = saved }
+    if isMatch { keywordCount += 1 } else { cursor = saved }
     return isMatch
   }
 

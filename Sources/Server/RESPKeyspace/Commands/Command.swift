@@ -41,12 +41,17 @@ package enum Command: Hashable, Sendable {
   }
 
   private init(_ command: KeyCommand, _ arguments: inout Arguments) throws(CommandError) {
-    switch command.kind {
-    case .read(let name): self = .read(try ReadCommand(name, &arguments))
-    case .write(let name): self = .write(try WriteCommand(name, &arguments))
-    case .container(.xgroup): try self.init(group: &arguments)
-    case .container(.xinfo): try self.init(streamInfo: &arguments)
-    case .container(.xretention): try self.init(retention: &arguments)
+    do throws(CommandError) {
+      switch command.kind {
+      case .read(let name): self = .read(try ReadCommand(name, &arguments))
+      case .write(let name): self = .write(try WriteCommand(name, &arguments))
+      case .container(.xgroup): self = try Command(group: &arguments)
+      case .container(.xinfo): self = try Command(streamInfo: &arguments)
+      case .container(.xretention): self = try Command(retention: &arguments)
+      }
+    } catch {
+      guard arguments.hasTooManyKeywords else { throw error }
+      throw CommandError("ERR more than \(Arguments.keywordsMax) options; do not repeat options")
     }
   }
 

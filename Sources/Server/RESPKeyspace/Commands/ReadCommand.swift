@@ -64,6 +64,23 @@ extension ReadCommand {
     }
   }
 
+  /// The steps that the read takes to look up its keys.
+  var lookupSteps: Int {
+    switch self {
+    case .exists(let keys), .getMany(let keys): keys.count
+    case .streamRead(let read): read.sources.count
+    default: 1
+    }
+  }
+
+  /// Whether the work of the read depends on the keyspace, and not only on its arguments.
+  package var isScan: Bool {
+    switch self {
+    case .streamRange, .streamRead, .streamInfo, .pending, .scan: true
+    default: false
+    }
+  }
+
   /// Whether the reply consists of stored strings, and needs nothing else from the keyspace.
   var returnsStrings: Bool {
     switch self {
@@ -75,33 +92,33 @@ extension ReadCommand {
 
 extension Keyspace {
   package func execute(_ command: ReadCommand) -> Reply {
-    var budget = replyBytesMax
+    var budget = ReadBudget(bytes: replyBytesMax)
     return execute(command, &budget)
   }
 
-  /// Executes a read and deducts the size of its reply from `budget`.
-  ///
-  /// - Parameters:
-  ///   - command: The read to execute.
-  ///   - budget: The remaining allowance for replies, in bytes. If earlier replies have used it up,
-  ///     the read does not run and returns an error reply.
-  func execute(_ command: ReadCommand, _ budget: inout Int) -> Reply {
-    guard budget > 0 else { return budgetExceededReply }
+  /// Executes a read and charges it to `budget`. If the budget does not last, the reply is an error.
+  func execute(_ command: ReadCommand, _ budget: inout ReadBudget) -> Reply {
+    let bytes = budget.bytes
+    guard bytes > 0 else { return budgetExceededReply }
     do throws(CommandError) {
-      var available = budget
-      let reply = try evaluate(command, &available)
-      budget = min(available, budget - reply.estimatedSize)
+      try budget.spend(steps: command.lookupSteps)
+      let reply = try evaluate(command, &budget)
+      let size = reply.estimatedSize
+      budget.steps -= size / 4096
+      budget.bytes = min(budget.bytes, bytes - size)
       return reply
     } catch {
       // The failed read may have taken as long as one that uses up the budget.
-      if error.isAboutSize { budget = 0 }
+      budget.bytes = error.isAboutSize ? 0 : bytes
       return error.reply
     }
   }
 
-  /// Executes a read. A read that builds a long list stops when `budget` is used up. A read that
-  /// examines many elements also deducts that work, which limits the reads after it.
-  private func evaluate(_ command: ReadCommand, _ budget: inout Int) throws(CommandError) -> Reply {
+  /// Executes a read. A read that visits many elements charges them as it goes, and stops when
+  /// `budget` is used up.
+  private func evaluate(_ command: ReadCommand, _ budget: inout ReadBudget) throws(CommandError)
+    -> Reply
+  {
     let now = max(clock, Int64(clamping: localTime))
     return switch command {
     case .get(let key): try lookups.record(string(key)).map(Reply.bulk) ?? .null
@@ -115,7 +132,7 @@ extension Keyspace {
     case .type(let key): .simple(lookups.record(self[key])?.typeName ?? "none")
     case .keyCount: .count(count)
     case .streamLength(let key): .count(try lookups.record(stream(key))?.records.count ?? 0)
-    case .streamRange(let range): try execute(range)
+    case .streamRange(let range): try execute(range, &budget)
     case .streamRead(let read): try execute(read, &budget)
     case .streamInfo(let info): try execute(info, at: now, &budget)
     case .pending(let query): try execute(query, at: now, &budget)

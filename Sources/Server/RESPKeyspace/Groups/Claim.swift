@@ -115,14 +115,24 @@ extension Keyspace {
     }
     return try modifyGroup(target.group, in: target.key) { group, stream, usage in
       if claim.lastID > group.lastID { group.move(to: claim.lastID, readCount: group.readCount) }
+      func isClaimable(_ previous: ConsumerGroup.Delivery?) -> Bool {
+        previous.map { target.isIdle($0, at: now) } ?? claim.isForced
+      }
+      // Find the records in ascending order, which is much faster than in that of the arguments.
+      var (locations, cursor) = ([StreamID: RecordLocation](), RecordIndex.Cursor())
+      for id in claim.ids.sorted() {
+        if let location = stream.records.location(of: id, &cursor) {
+          if isClaimable(group.pending[id]) { locations[id] = location }
+        } else {
+          group.acknowledge(id)
+        }
+      }
       var claimed: [RecordList.Element] = []
       for id in claim.ids {
-        guard let location = stream.records.location(of: id) else {
-          group.acknowledge(id)
-          continue
-        }
+        guard let location = locations[id] else { continue }
+        // An ID can be named twice.
         let previous = group.pending[id]
-        guard previous.map({ target.isIdle($0, at: now) }) ?? claim.isForced else { continue }
+        guard isClaimable(previous) else { continue }
         let count = claim.deliveryCount ?? (previous?.count ?? 1) &+ (target.returnsIDs ? 0 : 1)
         let consumer = group.touchConsumer(target.consumer, at: now)
         group.deliver(
@@ -142,31 +152,32 @@ extension Keyspace {
     var attempts = 0
     defer { deliveryBudget -= attempts / AutoClaim.attemptsFactor }
     return try modifyGroup(target.group, in: target.key) { group, stream, usage in
-      var (claimed, deleted) = ([RecordList.Element](), [Reply]())
-      func pending(from id: StreamID?) -> (key: StreamID, value: ConsumerGroup.Delivery)? {
-        id.flatMap { group.pending.ascending(from: $0).first { _ in true } }
-      }
-      var next = pending(from: claim.start)
-      while attempts < limit * AutoClaim.attemptsFactor, claimed.count + deleted.count < limit,
-        let (id, previous) = next
-      {
-        attempts += 1
-        if let location = stream.records.location(of: id) {
-          if target.isIdle(previous, at: now) {
-            let consumer = group.touchConsumer(target.consumer, at: now)
-            let count = previous.count &+ (target.returnsIDs ? 0 : 1)
-            group.deliver(id, .init(consumer: consumer, time: now, count: count))
-            claimed.append((id, location))
-          }
-        } else {
-          group.acknowledge(id)
-          deleted.append(id.reply)
+      var (claimed, deleted) = ([RecordList.Element](), [StreamID]())
+      var (cursor, next) = (RecordIndex.Cursor(), StreamID.min)
+      // Change the group only after the scan, whose iterator would force a copy of its pages.
+      for (id, previous) in group.pending.ascending(from: claim.start) {
+        guard attempts < limit * AutoClaim.attemptsFactor, claimed.count + deleted.count < limit
+        else {
+          next = id
+          break
         }
-        next = pending(from: id.next)
+        attempts += 1
+        if let location = stream.records.location(of: id, &cursor) {
+          if target.isIdle(previous, at: now) { claimed.append((id, location)) }
+        } else {
+          deleted.append(id)
+        }
+      }
+      for id in deleted { group.acknowledge(id) }
+      for (id, _) in claimed {
+        let consumer = group.touchConsumer(target.consumer, at: now)
+        let count = group.pending[id]!.count &+ (target.returnsIDs ? 0 : 1)
+        group.deliver(id, .init(consumer: consumer, time: now, count: count))
       }
       attempts = max(attempts, (claimed.count + deleted.count) * AutoClaim.attemptsFactor)
-      let cursor = next?.key ?? .min
-      return .array([cursor.reply, target.reply(claimed, stream, usage), .array(deleted)])
+      return .array([
+        next.reply, target.reply(claimed, stream, usage), .array(deleted.map(\.reply)),
+      ])
     }
   }
 }

@@ -8,9 +8,7 @@ package struct MemberName: Hashable, Comparable, Sendable {
 
   var reply: Reply { .bulk(bytes) }
 
-  package static func < (a: MemberName, b: MemberName) -> Bool {
-    a.bytes.lexicographicallyPrecedes(b.bytes)
-  }
+  package static func < (a: MemberName, b: MemberName) -> Bool { a.bytes.precedes(b.bytes) }
 }
 
 extension Arguments {

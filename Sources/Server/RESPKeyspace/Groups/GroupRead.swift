@@ -80,10 +80,10 @@ extension ConsumerGroup {
   ) -> [RecordList.Element] {
     let name = touchConsumer(name, at: now)
     guard let first = id.next else { return [] }
-    var (elements, bytes) = ([RecordList.Element](), 0)
+    var (elements, bytes, cursor) = ([RecordList.Element](), 0, RecordIndex.Cursor())
     for id in consumers[name]!.pending.ascending(from: first).prefix(limit).map(\.key) {
       guard elements.isEmpty || bytes < bytesMax else { break }
-      let location = stream.records.location(of: id)
+      let location = stream.records.location(of: id, &cursor)
       elements.append((id, location))
       guard let location else { continue }
       bytes += Int(location.size)

@@ -31,7 +31,8 @@ package struct PendingQuery: Hashable, Sendable {
 }
 
 extension Keyspace {
-  func execute(_ query: PendingQuery, at now: Int64, _ budget: inout Int) throws(CommandError)
+  func execute(_ query: PendingQuery, at now: Int64, _ budget: inout ReadBudget)
+    throws(CommandError)
     -> Reply
   {
     guard let group = try lookups.record(stream(query.key))?.groups[query.group] else {
@@ -41,6 +42,7 @@ extension Keyspace {
       guard let first = group.pending.first?.key, let last = group.pending.last?.key else {
         return .array([.integer(0), .null, .null, .nullArray])
       }
+      try budget.spend(steps: group.consumers.count)
       let active = group.consumers.elements.lazy.filter { !$0.value.pending.isEmpty }
       let consumers = try array(active, &budget) { element, _ in
         .array([element.key.reply, .bulk("\(element.value.pending.count)")])
@@ -54,15 +56,18 @@ extension Keyspace {
         ids.ascending(from: filter.first).lazy.map { (key: $0.key, value: group.pending[$0.key]!) })
     }
     var examined = 0
-    defer { budget -= 16 * examined }
-    let selected = candidates.lazy.prefix { $0.key <= filter.last }.filter { _, delivery in
+    let visited = candidates.lazy.prefix(budget.elementsMax(perStep: 1))
+    let selected = visited.prefix { $0.key <= filter.last }.filter { _, delivery in
       examined += 1
       return filter.idleMin == 0 || now - delivery.time >= filter.idleMin
     }.prefix(filter.count)
-    return try array(selected, &budget) { element, _ in
+    let reply = try array(selected, &budget) { element, _ in
       let (id, delivery) = element
       let idle = max(now - delivery.time, 0)
       return .array([id.reply, delivery.consumer.reply, .integer(idle), .integer(delivery.count)])
     }
+    budget.bytes -= 16 * examined
+    try budget.spend(steps: examined)
+    return reply
   }
 }

@@ -1,3 +1,4 @@
+internal import DequeModule
 import RESPCodec
 
 /// Keys ordered by a time in milliseconds since the Unix epoch.
@@ -10,7 +11,7 @@ struct DeadlineQueue: Sendable {
     let key: [UInt8]
 
     static func < (a: Self, b: Self) -> Bool {
-      a.time != b.time ? a.time < b.time : a.key.lexicographicallyPrecedes(b.key)
+      a.time != b.time ? a.time < b.time : a.key.precedes(b.key)
     }
   }
 
@@ -79,10 +80,12 @@ package struct ExpireCommand: Hashable, Sendable {
   {
     key = arguments.next()
     let time = arguments.next()
-    for option in arguments.rest {
-      guard let condition = Condition.allCases.first(where: { option.matchesKeyword($0.rawValue) })
-      else { throw CommandError("ERR Unsupported option \(option.quoted)") }
-      conditions.insert(condition)
+    options: while !arguments.isAtEnd {
+      for condition in Condition.allCases where arguments.consumeKeyword(condition.rawValue) {
+        conditions.insert(condition)
+        continue options
+      }
+      throw CommandError("ERR Unsupported option \(arguments.next().quoted)")
     }
     guard conditions.count == 1 || !conditions.contains(.hasNoDeadline) else {
       throw CommandError("ERR NX and XX, GT or LT options at the same time are not compatible")
@@ -102,6 +105,7 @@ extension CommandError {
 
 extension Keyspace {
   /// The most keys that one entry removes and streams that it trims, which bounds its duration.
+  /// Each chunk of records that it removes counts as another key.
   private static let expirationsPerEntryMax = 2048
   /// How far the time of an entry may be before `clock` without setting it back, in milliseconds.
   /// Entries are not stamped in exactly the order in which they are appended.
@@ -133,14 +137,21 @@ extension Keyspace {
   private mutating func removeExpiredData(countMax: Int) {
     var count = 0
     while count < countMax, let (time, key) = keyDeadlines.first, time <= clock {
+      count += 1 + chunkCount(of: key)
       remove(key)
-      count += 1
+      expiredKeyCount += 1
     }
-    expiredKeyCount += count
     while count < countMax, let (time, key) = trimDeadlines.first, time <= clock {
+      let before = chunkCount(of: key)
       enforceRetention(of: key)
-      count += 1
+      count += 1 + before - chunkCount(of: key)
     }
+  }
+
+  /// Returns the number of chunks under a key that count toward `expirationsPerEntryMax`.
+  private func chunkCount(of key: [UInt8]) -> Int {
+    guard limitsWork, case .stream(let stream)? = storedItem(key)?.value else { return 0 }
+    return stream.records.chunks.count
   }
 
   mutating func apply(_ command: ExpireCommand) throws(CommandError) -> Reply {

@@ -34,27 +34,33 @@ package struct KeyScan: Hashable, Sendable {
 }
 
 extension Keyspace {
-  /// The work that one command may spend on matching, because no entries are applied meanwhile.
+  /// The work that one command may spend on matching, because other slow reads wait for it.
   private static let matchStepsMax = 200_000_000
+  /// The steps of matching, and the bytes of a key, that count as one step of a `ReadBudget`.
+  private static let matchStepsPerStep = 128
 
-  func execute(_ scan: KeyScan, _ budget: inout Int) throws(CommandError) -> Reply {
+  func execute(_ scan: KeyScan, _ budget: inout ReadBudget) throws(CommandError) -> Reply {
     var (keys, examined, cursor, steps) = ([Reply](), 0, scan.cursor, Self.matchStepsMax)
     var isComplete = true
     for (serial, key) in keysBySerial.descending(before: cursor == 0 ? .max : cursor) {
-      if examined == scan.count || budget <= 0 {
+      if examined == scan.count || budget.bytes <= 0 {
         isComplete = false
         break
       }
       (examined, cursor, steps) = (examined + 1, serial, steps - 8)
-      let isMatch = scan.pattern.map { key.matches(glob: $0, steps: &steps) } ?? true
+      let allowance = min(steps, budget.elementsMax(perStep: Self.matchStepsPerStep))
+      var unused = allowance
+      let isMatch = scan.pattern.map { key.matches(glob: $0, steps: &unused) } ?? true
+      steps -= allowance - unused
+      try budget.spend(steps: 1 + (key.count + allowance - unused) / Self.matchStepsPerStep)
       guard steps > 0 else {
         throw .tooLarge("matching the keys takes too long; use SCAN with a lower COUNT")
       }
       guard isMatch, let type = self[key]?.typeName, type == scan.typeName ?? type else { continue }
       keys.append(.bulk(key))
-      budget -= key.count + 16
+      budget.bytes -= key.count + 16
     }
-    budget -= (Self.matchStepsMax - steps) / 2
+    budget.bytes -= (Self.matchStepsMax - steps) / 2
     if scan.count != nil { return .array([.bulk(isComplete ? "0" : "\(cursor)"), .array(keys)]) }
     guard isComplete else {
       throw .tooLarge("the keys exceed \(replyBytesMax) bytes; use SCAN instead of KEYS")

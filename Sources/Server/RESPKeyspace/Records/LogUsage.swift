@@ -26,9 +26,13 @@ package struct LogUsage: Sendable {
   /// in memory until the last of them has been relocated or removed.
   package internal(set) var importedBodies: [Bytes] = []
   private(set) var importedCount = 0
+  /// The position of the extent of the latest removal, which the next one usually shares.
+  private var positionHint = 0
 
   /// An allowance for the framing and padding of each entry.
   private static let entryOverheadBytes = 2048
+  /// An allowance for the ID and the lengths of a record in a relocation entry.
+  private static let recordOverheadBytes = 32
 
   init(extentBytes: Int) { self.extentBytes = extentBytes }
 
@@ -39,7 +43,7 @@ package struct LogUsage: Sendable {
 
   /// Returns the share of a record in `liveBytes`. `key` is the key of its stream.
   static func bytes(of location: RecordLocation, key: [UInt8]) -> Int {
-    Int(location.size) + key.count + 32
+    Int(location.size) + key.count + recordOverheadBytes
   }
 
   /// Counts an entry of any kind, after it has been applied.
@@ -60,13 +64,25 @@ package struct LogUsage: Sendable {
 
   mutating func remove(_ location: RecordLocation, key: [UInt8]) {
     let bytes = Self.bytes(of: location, key: key)
+    guard location.index == 0 else { return remove(bytes, at: position(of: location.index)) }
     liveBytes -= bytes
-    guard location.index > 0 else {
-      importedCount -= 1
-      if importedCount == 0 { importedBodies = [] }
-      return
+    importedCount -= 1
+    if importedCount == 0 { importedBodies = [] }
+  }
+
+  /// Removes the records of a chunk, without decoding them if they are all in one extent.
+  mutating func remove(_ chunk: RecordChunk, key: [UInt8]) {
+    let i = position(of: chunk.indexMin)
+    if i >= 0, i == position(of: chunk.indexMax) {
+      remove(chunk.bodyBytes + chunk.count * (key.count + Self.recordOverheadBytes), at: i)
+    } else {
+      for record in chunk.records { remove(record.location, key: key) }
     }
-    let i = position(of: location.index)
+  }
+
+  private mutating func remove(_ bytes: Int, at i: Int) {
+    positionHint = i
+    liveBytes -= bytes
     table[i].liveBytes -= bytes
     guard table[i].liveBytes == 0 else { return }
     table.remove(at: i)
@@ -75,8 +91,10 @@ package struct LogUsage: Sendable {
 
   /// Returns the position of the extent that contains `index`, or -1.
   private func position(of index: LogIndex) -> Int {
-    // Records are usually removed from the oldest extent.
-    if table.count > 1, table[0].firstIndex <= index, index < table[1].firstIndex { return 0 }
+    let i = positionHint
+    if i + 1 < table.count, table[i].firstIndex <= index, index < table[i + 1].firstIndex {
+      return i
+    }
     return table.lowerBound { $0.firstIndex <= index } - 1
   }
 

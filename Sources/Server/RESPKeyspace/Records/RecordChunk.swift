@@ -19,12 +19,14 @@ struct RecordChunk: Sendable {
   private var start = 0
   private(set) var count = 1
   private(set) var bodyBytes: Int
-  /// No record has a lower log index. The bound is not raised when records are removed.
+  /// Bounds on the log indexes of the records. They are not tightened when records are removed.
   private(set) var indexMin: LogIndex
+  private(set) var indexMax: LogIndex
 
   init(_ record: StreamRecord) {
     (first, last) = (record, record)
-    (bodyBytes, indexMin) = (Int(record.location.size), record.location.index)
+    bodyBytes = Int(record.location.size)
+    (indexMin, indexMax) = (record.location.index, record.location.index)
   }
 
   /// Returns `nil` if there are no records.
@@ -51,7 +53,7 @@ struct RecordChunk: Sendable {
     write(signed: Int64(new.size) - Int64(old.size))
     (last, count) = (record, count + 1)
     bodyBytes += Int(new.size)
-    indexMin = min(indexMin, new.index)
+    (indexMin, indexMax) = (min(indexMin, new.index), max(indexMax, new.index))
   }
 
   /// Removes the first record, which must not be the only one.

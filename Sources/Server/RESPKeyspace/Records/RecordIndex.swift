@@ -18,12 +18,24 @@ struct RecordIndex: Sendable {
   /// Returns the position of the first chunk that contains `id` or a later ID, or `chunks.count`.
   func firstChunk(from id: StreamID) -> Int { chunks.lowerBound { $0.last.id < id } }
 
-  func location(of id: StreamID) -> RecordLocation? {
-    let i = firstChunk(from: id)
-    guard i < chunks.count, let record = chunks[i].records.first(where: { $0.id >= id }) else {
-      return nil
+  /// The place in a chunk at which a lookup has ended. It is valid until the index changes.
+  struct Cursor {
+    /// The IDs that can be found by decoding more of the chunk.
+    fileprivate var range: ClosedRange<StreamID>?
+    fileprivate var record: StreamRecord?
+    fileprivate var rest: RecordChunk.Records?
+  }
+
+  /// Looks up a record. Lookups of ascending IDs with the same cursor decode each chunk only once.
+  func location(of id: StreamID, _ cursor: inout Cursor) -> RecordLocation? {
+    if cursor.range?.contains(id) != true {
+      let i = firstChunk(from: id)
+      guard i < chunks.count else { return nil }
+      cursor = Cursor(range: id...chunks[i].last.id, record: nil, rest: chunks[i].records)
     }
-    return record.id == id ? record.location : nil
+    cursor.range = id...cursor.range!.upperBound
+    while cursor.record.map({ $0.id < id }) ?? true { cursor.record = cursor.rest!.next()! }
+    return cursor.record!.id == id ? cursor.record!.location : nil
   }
 
   /// Returns the number of records after `id`, or `limit` if there are more.
@@ -50,10 +62,8 @@ struct RecordIndex: Sendable {
     add(totals(of: chunk), sign: 1)
   }
 
-  /// Removes the oldest record, which must exist.
-  mutating func removeFirst() {
-    if chunks[0].count == 1 { removeChunk(at: 0) } else { modifyChunk(at: 0) { $0.removeFirst() } }
-  }
+  /// Removes the oldest record, which must not be the only one in its chunk.
+  mutating func removeFirst() { modifyChunk(at: 0) { $0.removeFirst() } }
 
   /// Decodes the first chunk that contains `id` or a later ID, and replaces its records with the
   /// result of `body`, which may remove records and change their locations.
@@ -73,7 +83,7 @@ struct RecordIndex: Sendable {
     return true
   }
 
-  private mutating func removeChunk(at position: Int) {
+  mutating func removeChunk(at position: Int) {
     add(totals(of: chunks.remove(at: position)), sign: -1)
     // A deque never shrinks by itself. Copying at each power of two amortizes the cost.
     if chunks.count.nonzeroBitCount <= 1, peakChunkCount > 4 * chunks.count + 16 {

@@ -127,7 +127,8 @@ struct RecordReferences: DeferredElements {
   func resolve(in keyspace: Keyspace) -> RecordList {
     let stream = try? keyspace.stream(source.key)
     let index = stream?.serial == source.serial ? stream?.records : nil
-    let elements: [RecordList.Element] = ids.map { ($0, index?.location(of: $0)) }
+    var cursor = RecordIndex.Cursor()
+    let elements: [RecordList.Element] = ids.map { ($0, index?.location(of: $0, &cursor)) }
     var list = RecordList(elements, source: source, keyspace.logUsage)
     list.isSingleRecord = isSingleRecord
     return list

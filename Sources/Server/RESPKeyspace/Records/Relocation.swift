@@ -31,6 +31,9 @@ package struct Relocation: Sendable {
   /// The value of `LogUsage.importedBodies` that the locations refer to.
   package let importedBodies: [Bytes]
 
+  /// The most records in one entry. Each takes time on the event loop and on the state machine.
+  private static let recordsMax = 4096
+
   /// The records in log order.
   package var records: [StreamRecord] { items.map(\.record) }
 
@@ -40,7 +43,7 @@ package struct Relocation: Sendable {
     var (parts, rest) = ([Relocation](), items)
     while !rest.isEmpty {
       var bytes = 0
-      let fitting = rest.prefix {
+      let fitting = rest.prefix(Self.recordsMax).prefix {
         bytes += LogUsage.bytes(of: $0.record.location, key: keys[$0.stream])
         return bytes <= bytesMax
       }

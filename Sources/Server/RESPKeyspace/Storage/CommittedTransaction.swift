@@ -18,6 +18,7 @@ package struct CommittedTransaction: Sendable {
   package let time: UInt64
   /// Whether the entry is from before leaders stamped the time and keys had versions.
   fileprivate let isLegacy: Bool
+  fileprivate let limitsWork: Bool
   fileprivate let payloadBytes: Int
   fileprivate var steps: Deque<Step> = []
 
@@ -33,6 +34,7 @@ package struct CommittedTransaction: Sendable {
       throw FormatError(.unsupported, "unsupported transaction version \(version)")
     }
     (time, isLegacy, payloadBytes) = (try reader.u64(), version < 3, bytes.byteCount)
+    limitsWork = version >= 4
     for _ in 0..<(try reader.u32()) {
       let exec = try reader.execHeader()
       if let exec { steps.append(.exec(count: exec.count, exec.options)) }
@@ -88,7 +90,7 @@ extension Keyspace {
   package mutating func apply(
     _ transaction: consuming CommittedTransaction, at index: LogIndex, isAwaited: Bool = true
   ) -> [PendingReply] {
-    appliedIndex = index
+    (appliedIndex, limitsWork) = (index, transaction.limitsWork)
     // Snapshots of the same age as a legacy entry have no versions and no clock, and replicas must
     // agree whether they replay the entry or restore such a snapshot.
     if !transaction.isLegacy {
@@ -112,14 +114,21 @@ private struct TransactionRun {
   private let time: UInt64
   private let isAwaited: Bool
   private var remainingWrites = 0
-  /// The remaining allowance for the replies that are built now, in bytes.
-  private var budget: Int
+  /// The steps with which each budget starts.
+  private let stepsMax: Int
+  /// The remaining allowance for the replies that are built now.
+  private var budget: ReadBudget
+  /// The size of the cached lists that retries have returned.
+  private var retriedBytes = 0
 
   /// The budget of an `EXEC` in a session. It is a constant, because every replica caches the reply.
   private static let sessionBudget = 4 << 20
 
   init(_ transaction: consuming CommittedTransaction, isAwaited: Bool, budget: Int) {
-    (time, self.isAwaited, self.budget) = (transaction.time, isAwaited, budget)
+    (time, self.isAwaited) = (transaction.time, isAwaited)
+    // Leave room for the steps that writes add.
+    stepsMax = transaction.limitsWork ? ReadBudget.entrySteps : .max / 2
+    self.budget = ReadBudget(bytes: budget, steps: stepsMax)
     steps = exchange(&transaction.steps, with: [])
     guard isAwaited else { return }
     remainingWrites = steps.count { if case .command(.write) = $0 { true } else { false } }
@@ -146,7 +155,7 @@ private struct TransactionRun {
   {
     if let session = options.session, let reply = keyspace.replyToRetry(of: session) {
       steps.removeFirst(count)
-      return .ready(admit(reply, keyspace))
+      return .ready(admit(reply, isRetry: true, keyspace))
     }
     guard keyspace.isUnchanged(options.watches) else {
       steps.removeFirst(count)
@@ -156,7 +165,7 @@ private struct TransactionRun {
     guard let session = options.session else {
       return .exec((0..<count).map { _ in apply(nextCommand(), to: &keyspace) })
     }
-    var (replies, budget) = ([Reply](), Self.sessionBudget)
+    var (replies, budget) = ([Reply](), ReadBudget(bytes: Self.sessionBudget, steps: stepsMax))
     // The limit appears in error messages.
     let localLimit = exchange(&keyspace.replyBytesMax, with: Self.sessionBudget)
     for _ in 0..<count {
@@ -167,7 +176,7 @@ private struct TransactionRun {
     }
     keyspace.replyBytesMax = localLimit
     keyspace.record(.array(replies), for: session)
-    return .ready(admit(.array(replies), keyspace))
+    return .ready(admit(.array(replies), isRetry: false, keyspace))
   }
 
   private mutating func apply(_ command: consuming Command, to keyspace: inout Keyspace)
@@ -176,45 +185,62 @@ private struct TransactionRun {
     switch consume command {
     case .write(let write):
       remainingWrites -= 1
+      var isRetry = false
+      if isAwaited, case .session(.perform(_, let number)) = write {
+        isRetry = keyspace.replyToRetry(of: number) != nil
+      }
       let reply = Self.apply(write, to: &keyspace, at: time, &budget)
-      return .ready(admit(reply, keyspace))
+      return .ready(admit(reply, isRetry: isRetry, keyspace))
     case .read where !isAwaited: return .ready(.null)
     // Defer a read only if no write follows it. A deferred read holds a copy of the keyspace,
     // which would force later writes to copy the values that they modify.
     case .read(let read) where remainingWrites == 0 && read.returnsStrings:
+      do { try budget.spend(steps: read.lookupSteps) } catch { return .ready(error.reply) }
       return .deferred(read, keyspace)
     case .read(let read): return .ready(keyspace.execute(read, &budget))
     }
   }
 
   /// Charges a list that a write or a retry returns to the budget, and locates its cached records.
-  private mutating func admit(_ reply: Reply, _ keyspace: borrowing Keyspace) -> Reply {
+  private mutating func admit(_ reply: Reply, isRetry: Bool, _ keyspace: borrowing Keyspace)
+    -> Reply
+  {
     switch reply {
     case .array, .pairs, .deferred: break
     default: return reply
     }
     guard isAwaited else { return .null }
-    guard budget > 0 || reply.estimatedSize <= 256 else {
+    // A retry changes nothing, but looks up every record of its reply.
+    if isRetry {
+      guard retriedBytes < SessionTable<Reply>.replyBytesMax else {
+        return .error(
+          "REPLYDROPPED the request was executed, but the stored replies of its pipeline exceed "
+            + "\(SessionTable<Reply>.replyBytesMax) bytes; retry it separately")
+      }
+      retriedBytes += reply.estimatedSize
+    }
+    guard budget.bytes > 0 || reply.estimatedSize <= 256 else {
       return .error(
         "REPLYDROPPED the request was executed, but the replies of its pipeline exceed "
           + "\(keyspace.replyBytesMax) bytes; read less data per pipeline")
     }
     let resolved = keyspace.resolve(cached: reply)
-    budget -= resolved.estimatedSize
+    budget.bytes -= resolved.estimatedSize
     return resolved
   }
 
   private static func apply(
     _ write: consuming WriteCommand, to keyspace: inout Keyspace, at time: UInt64,
-    _ budget: inout Int
+    _ budget: inout ReadBudget
   ) -> Reply {
+    budget.steps += 1
     let isRead = write.repliesWithStoredValue
     let reply = keyspace.apply(write, at: time)
     // A failed `SET NX GET` changed nothing, and its reply makes the next `APPEND` copy the value.
     // It therefore shares the budget of the reads.
     guard isRead, case .bulk = reply else { return reply }
-    guard budget > 0 else { return keyspace.budgetExceededReply }
-    budget -= reply.estimatedSize
+    guard budget.bytes > 0 else { return keyspace.budgetExceededReply }
+    budget.bytes -= reply.estimatedSize
     return reply
   }
 }

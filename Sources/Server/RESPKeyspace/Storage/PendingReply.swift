@@ -64,21 +64,22 @@ extension PendingReply {
   /// The reply to a write is included even if it exceeds the budget, because it may hold the only
   /// copy of an overwritten value.
   package var reply: Reply {
-    var bytes = 0
-    return reply(counting: &bytes)
+    var (bytes, steps) = (0, Int.max)
+    return reply(counting: &bytes, &steps)
   }
 
-  /// Evaluates the reply and adds its cost to `bytes`, the cost of the same request so far.
-  private func reply(counting bytes: inout Int) -> Reply {
+  /// Evaluates the reply and adds its cost to `bytes`, the cost of the same request so far. Its
+  /// work is deducted from `steps`.
+  private func reply(counting bytes: inout Int, _ steps: inout Int) -> Reply {
     switch self {
     case .ready(let reply):
       bytes += reply.estimatedSize
       return reply
     case .deferred(let read, let keyspace):
-      var budget = keyspace.replyBytesMax - bytes
-      defer { bytes = keyspace.replyBytesMax - budget }
+      var budget = ReadBudget(bytes: keyspace.replyBytesMax - bytes, steps: steps)
+      defer { (bytes, steps) = (keyspace.replyBytesMax - budget.bytes, budget.steps) }
       return keyspace.execute(read, &budget)
-    case .exec(let items): return .array(items.map { $0.reply(counting: &bytes) })
+    case .exec(let items): return .array(items.map { $0.reply(counting: &bytes, &steps) })
     }
   }
 
@@ -91,16 +92,19 @@ extension PendingReply {
   package static func evaluate(
     _ pending: [PendingReply], bytesMax: Int = .max, _ emit: (Reply) -> Void
   ) {
-    evaluate(pending, bytesMax, emit)
+    evaluate(pending, bytesMax, .max, emit)
   }
 
   fileprivate static func evaluate(
-    _ pending: some Sequence<PendingReply>, _ bytesMax: Int, _ emit: (Reply) -> Void
+    _ pending: some Sequence<PendingReply>, _ bytesMax: Int, _ stepsMax: Int,
+    _ emit: (Reply) -> Void
   ) {
-    var bytes = 0
+    var (bytes, steps) = (0, stepsMax)
     for next in pending {
       var cost = 0
-      emit(next.reply(counting: &cost))
+      let reply = next.reply(counting: &cost, &steps)
+      guard steps >= 0 else { return }
+      emit(reply)
       bytes += cost
       if bytes >= bytesMax { return }
     }
@@ -111,13 +115,17 @@ extension Keyspace {
   /// Executes read-only requests in order until the total size of their replies reaches `bytesMax`.
   ///
   /// - Parameters:
-  ///   - requests: The requests, which must not contain writes. The first is always executed.
-  ///   - bytesMax: The total size in bytes at which to stop.
+  ///   - requests: The requests, which must not contain writes.
+  ///   - bytesMax: The total size in bytes at which to stop. The first request ignores it.
+  ///   - stepsMax: The total work, as `ReadBudget` counts it. The request that would exceed it is
+  ///     abandoned, even if it is the first, and neither it nor a later one gets a reply.
   ///   - emit: Called with each reply.
   package func execute(
-    _ requests: [Request], bytesMax: Int = .max, _ emit: (Reply) -> Void
+    _ requests: [Request], bytesMax: Int = .max, stepsMax: Int = .max, _ emit: (Reply) -> Void
   ) {
-    PendingReply.evaluate(requests.lazy.map(deferReads), bytesMax, emit)
+    // Parsing is work too, and comes before any read can stop.
+    let replies = requests.lazy.prefix { $0.argumentCount <= stepsMax }.map(deferReads)
+    PendingReply.evaluate(replies, bytesMax, stepsMax, emit)
   }
 
   /// Like `execute`, for a keyspace that is over its memory limit. The writes are rejected.
@@ -125,7 +133,7 @@ extension Keyspace {
     let replies = requests.lazy.map {
       $0.isWrite ? .ready(resolve(cached: rejection(of: $0))) : deferReads($0)
     }
-    PendingReply.evaluate(replies, bytesMax, emit)
+    PendingReply.evaluate(replies, bytesMax, .max, emit)
   }
 
   private func rejection(of request: Request) -> Reply {

@@ -1,4 +1,5 @@
 internal import DequeModule
+import LogBuffers
 
 /// A dictionary that is ordered by key, stored as a two-level B-tree.
 ///
@@ -120,6 +121,22 @@ extension RandomAccessCollection where Index == Int {
       if isBefore(self[middle]) { low = middle + 1 } else { high = middle }
     }
     return low
+  }
+}
+
+extension [UInt8] {
+  /// Like `lexicographicallyPrecedes`, but skips a common prefix a word at a time.
+  func precedes(_ other: [UInt8]) -> Bool {
+    let a = rawSpan
+    let b = other.rawSpan
+    let end = Swift.min(count, other.count)
+    var i = 0
+    while i + 8 <= end,
+      unsafe a.unsafeLoadUnaligned(fromByteOffset: i, as: UInt64.self)
+        == b.unsafeLoadUnaligned(fromByteOffset: i, as: UInt64.self)
+    { i += 8 }
+    while i < end, self[i] == other[i] { i += 1 }
+    return i < end ? self[i] < other[i] : count < other.count
   }
 }
 

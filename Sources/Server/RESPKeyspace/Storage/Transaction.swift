@@ -56,6 +56,14 @@ extension Request {
     }
   }
 
+  /// The number of arguments, including command names and watched keys.
+  var argumentCount: Int {
+    switch self {
+    case .command(let arguments): arguments.count
+    case .exec(let commands, let options): commands.reduce(options.watches.count) { $0 + $1.count }
+    }
+  }
+
   /// The number of bytes that the request occupies in a log entry.
   fileprivate var encodedSize: Int {
     func size(of command: [[UInt8]]) -> Int { command.reduce(4) { $0 + 4 + $1.count } }
@@ -70,7 +78,7 @@ extension Request {
 ///
 ///     offset  size  field
 ///          0     4  magic "\nKV:"
-///          4     1  version: 3
+///          4     1  version: 4
 ///          5     8  timestamp
 ///         13     4  request count
 ///         17        requests
@@ -85,6 +93,7 @@ extension Request {
 ///
 /// A transaction without requests only advances the clock. The fields of an `XADD` stay in the entry
 /// as the body of the record. Version 2 added sessions. In version 3, the timestamp is the leader's.
+/// Version 4 limits the work of an entry; see `Keyspace.limitsWork`.
 ///
 /// Only validated commands may be encoded, because a node stops at an entry that it cannot parse
 /// (see `CommittedTransaction`). When you add a command or an option, add a version and write it
@@ -98,7 +107,7 @@ package struct Transaction: Hashable, Sendable {
   static let magic = Bytes("\nKV:")
   private static let requestCountOffset = 13
   private static let headerBytes = 17
-  static let version: UInt8 = 3
+  static let version: UInt8 = 4
 
   package init(time: UInt64, requests: [Request]) {
     self.time = time

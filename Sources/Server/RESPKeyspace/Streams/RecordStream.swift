@@ -38,6 +38,7 @@ struct RecordStream: Sendable {
   }
 
   /// Removes the oldest record for as long as `shouldRemove` is true, and returns their number.
+  /// If `shouldRemove` is true for a record, it must be true for those before it.
   @discardableResult
   mutating func trim(
     _ usage: inout LogUsage, limit: Int = .max,
@@ -47,27 +48,47 @@ struct RecordStream: Sendable {
     while removed < limit, let first = records.first,
       shouldRemove(first.id, records.count, records.bodyBytes)
     {
-      records.removeFirst()
-      usage.remove(first.location, key: key)
-      (removed, hasRecordChanges) = (removed + 1, true)
+      let (count, last) = (records.chunks[0].count, records.chunks[0].last)
+      let bytes = records.bodyBytes - records.chunks[0].bodyBytes + Int(last.location.size)
+      if count <= limit - removed, shouldRemove(last.id, records.count - count + 1, bytes) {
+        usage.remove(records.chunks[0], key: key)
+        records.removeChunk(at: 0)
+        removed += count
+      } else {
+        records.removeFirst()
+        usage.remove(first.location, key: key)
+        removed += 1
+      }
+      hasRecordChanges = true
     }
     return removed
   }
 
-  /// Deletes one record. Returns `false` if it does not exist.
-  mutating func delete(_ id: StreamID, _ usage: inout LogUsage) -> Bool {
-    guard let location = records.location(of: id) else { return false }
-    records.rewriteChunk(from: id) { $0.removeAll { $0.id == id } }
-    usage.remove(location, key: key)
-    (maxDeletedID, hasRecordChanges) = (max(maxDeletedID, id), true)
-    return true
+  /// Deletes records, and returns the number that existed. Each chunk is rewritten at most once.
+  mutating func delete(_ ids: [StreamID], _ usage: inout LogUsage) -> Int {
+    var (found, cursor) = (ArraySlice<StreamID>(), RecordIndex.Cursor())
+    for id in ids.sorted() where id != found.last {
+      guard let location = records.location(of: id, &cursor) else { continue }
+      found.append(id)
+      usage.remove(location, key: key)
+      (maxDeletedID, hasRecordChanges) = (max(maxDeletedID, id), true)
+    }
+    let count = found.count
+    while let next = found.first {
+      records.rewriteChunk(from: next) { chunk in
+        chunk = chunk.filter { record in
+          guard record.id == found.first else { return true }
+          found.removeFirst()
+          return false
+        }
+      }
+    }
+    return count
   }
 
   /// Removes all records from `usage`, because the stream is being deleted.
   func releaseRecords(from usage: inout LogUsage) {
-    for chunk in records.chunks {
-      for record in chunk.records { usage.remove(record.location, key: key) }
-    }
+    for chunk in records.chunks { usage.remove(chunk, key: key) }
   }
 
   /// Points the records at their copies in the entry at `index`, and returns their number. Records

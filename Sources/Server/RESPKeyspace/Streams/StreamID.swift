@@ -37,13 +37,10 @@ extension StreamID: CustomStringConvertible {
 extension StreamID {
   /// Parses an ID. Uses `defaultSequence` if `text` has only the milliseconds part.
   init(_ text: [UInt8], defaultSequence: UInt64) throws(CommandError) {
-    let parts = text.split(separator: UInt8(ascii: "-"), omittingEmptySubsequences: false)
-    guard (1...2).contains(parts.count), let milliseconds = Self.parseComponent(parts[0]) else {
-      throw .invalidStreamID
-    }
-    guard let sequence = parts.count == 2 ? Self.parseComponent(parts[1]) : defaultSequence else {
-      throw .invalidStreamID
-    }
+    let dash = text.firstIndex(of: UInt8(ascii: "-"))
+    guard let milliseconds = Self.parseComponent(text[..<(dash ?? text.count)]),
+      let sequence = dash == nil ? defaultSequence : Self.parseComponent(text[(dash! + 1)...])
+    else { throw .invalidStreamID }
     self.init(milliseconds, sequence)
   }
 
@@ -83,8 +80,13 @@ extension StreamID {
   var reply: Reply { .bulk(description) }
 
   static func parseComponent(_ text: ArraySlice<UInt8>) -> UInt64? {
-    guard text.first.map({ (0x30...0x39).contains($0) }) ?? false else { return nil }
-    return UInt64(String(decoding: text, as: UTF8.self))
+    var value: UInt64 = 0
+    for byte in text {
+      let digit = UInt64(byte &- UInt8(ascii: "0"))
+      guard digit <= 9, value <= (.max - digit) / 10 else { return nil }
+      value = value * 10 + digit
+    }
+    return text.isEmpty ? nil : value
   }
 }
 

@@ -48,24 +48,24 @@ extension Command {
 }
 
 extension Keyspace {
-  func execute(_ info: StreamInfo, at now: Int64, _ budget: inout Int) throws(CommandError) -> Reply
+  func execute(_ info: StreamInfo, at now: Int64, _ budget: inout ReadBudget) throws(CommandError)
+    -> Reply
   {
     guard let stream = try lookups.record(stream(info.key)) else { throw .noSuchKey }
     switch info.subject {
     case .stream:
-      func record(isLast: Bool) -> Reply {
-        var list = RecordList(stream, logUsage, in: .min ... .max, limit: 1, isReversed: isLast)
+      func record(isLast: Bool) throws(CommandError) -> Reply {
+        var list = try select(.min ... .max, of: stream, limit: 1, isReversed: isLast, &budget)
         list.isSingleRecord = true
         return list.count == 0 ? .null : list.reply
       }
-      return .map(
+      return try .map(
         stream.summaryFields + [
           .field("groups", .count(stream.groups.count)),
           .field("first-entry", record(isLast: false)), .field("last-entry", record(isLast: true)),
         ])
     case .fullStream(let limit):
-      let records = RecordList(stream, logUsage, in: .min ... .max, limit: limit)
-      budget -= records.estimatedSize
+      let records = try select(.min ... .max, of: stream, limit: limit, &budget)
       let groups = try array(stream.groups.elements, &budget) {
         (element, budget) throws(CommandError) in
         try describe(element.value, named: element.key, of: stream, limit: limit, &budget)
@@ -95,7 +95,7 @@ extension Keyspace {
 
   private func describe(
     _ group: ConsumerGroup, named name: MemberName, of stream: RecordStream, limit: Int,
-    _ budget: inout Int
+    _ budget: inout ReadBudget
   ) throws(CommandError) -> Reply {
     let pending = try array(group.pending.elements.prefix(limit), &budget) { element, _ in
       let (id, delivery) = element
@@ -124,17 +124,20 @@ extension Keyspace {
 
   /// Builds an array within `budget`. `body` may use the budget for nested arrays.
   func array<Element>(
-    _ elements: some Sequence<Element>, _ budget: inout Int,
-    _ body: (Element, inout Int) throws(CommandError) -> Reply
+    _ elements: some Sequence<Element>, _ budget: inout ReadBudget,
+    _ body: (Element, inout ReadBudget) throws(CommandError) -> Reply
   ) throws(CommandError) -> Reply {
     var replies: [Reply] = []
     for element in elements {
-      guard budget > 0 else {
+      let bytes = budget.bytes
+      guard bytes > 0 else {
         throw .tooLarge("the reply exceeds \(replyBytesMax) bytes; request fewer elements")
       }
-      var nestedBudget = budget
-      replies.append(try body(element, &nestedBudget))
-      budget -= replies[replies.count - 1].estimatedSize
+      replies.append(try body(element, &budget))
+      let size = replies[replies.count - 1].estimatedSize
+      budget.bytes = bytes - size
+      // Each field of an element is an allocation.
+      try budget.spend(steps: 1 + size / 64)
     }
     return .array(replies)
   }

@@ -26,13 +26,28 @@ extension StreamRange {
 }
 
 extension Keyspace {
-  func execute(_ range: StreamRange) throws(CommandError) -> Reply {
+  func execute(_ range: StreamRange, _ budget: inout ReadBudget) throws(CommandError) -> Reply {
     guard let stream = try lookups.record(stream(range.key)) else { return .array([]) }
     if let count = range.count, count <= 0 { return .nullArray }
     guard range.first <= range.last else { return .array([]) }
-    return RecordList(
-      stream, logUsage, in: range.first...range.last, limit: Int(range.count ?? .max),
-      isReversed: range.isReversed
+    return try select(
+      range.first...range.last, of: stream, limit: Int(range.count ?? .max),
+      isReversed: range.isReversed, &budget
     ).reply
+  }
+
+  /// Creates a `RecordList` for a read, and charges it to `budget`.
+  func select(
+    _ range: ClosedRange<StreamID>, of stream: RecordStream, limit: Int, bytesMax: Int = .max,
+    isReversed: Bool = false, _ budget: inout ReadBudget
+  ) throws(CommandError) -> RecordList {
+    // The chunks at the ends of the range are decoded, and those in between are only shared.
+    let (decodingSteps, recordsPerStep) = (8, 4 * RecordChunk.countMax)
+    let list = RecordList(
+      stream, logUsage, in: range, limit: min(limit, budget.elementsMax(perStep: recordsPerStep)),
+      bytesMax: bytesMax, isReversed: isReversed)
+    try budget.spend(steps: decodingSteps + list.count / recordsPerStep)
+    budget.bytes -= list.estimatedSize
+    return list
   }
 }

@@ -124,24 +124,23 @@ extension Keyspace {
 
   /// Executes an `XREAD`, without blocking. A partial result is not an error, because the client
   /// resumes from the last ID that it received.
-  func execute(_ read: StreamRead, _ budget: inout Int) throws(CommandError) -> Reply {
+  func execute(_ read: StreamRead, _ budget: inout ReadBudget) throws(CommandError) -> Reply {
     var (found, bytesMax) = ([Reply.Pair](), StreamRead.bodyBytesMax)
     for source in read.sources {
-      guard let stream = try lookups.record(stream(source.key)), budget > 0 else { continue }
+      guard let stream = try lookups.record(stream(source.key)), budget.bytes > 0 else { continue }
       let list: RecordList
       switch source.position {
       case .after(let id):
         guard let first = id.next else { continue }
         // Every stream gets a record, so that a long backlog in one does not starve the others.
-        list = RecordList(
-          stream, logUsage, in: first ... .max, limit: read.count ?? .max,
-          bytesMax: max(bytesMax, 1))
-      case .last: list = RecordList(stream, logUsage, in: .min ... .max, limit: 1, isReversed: true)
+        list = try select(
+          first ... .max, of: stream, limit: read.count ?? .max, bytesMax: max(bytesMax, 1), &budget
+        )
+      case .last: list = try select(.min ... .max, of: stream, limit: 1, isReversed: true, &budget)
       case .end, .undelivered: continue
       }
       guard list.count > 0 else { continue }
       bytesMax -= list.bodyBytes
-      budget -= list.estimatedSize
       found.append(Reply.Pair(.bulk(source.key), list.reply))
     }
     return found.isEmpty ? .nullArray : .pairs(found)

@@ -10,6 +10,11 @@ package struct StreamTrim: Hashable, Sendable {
   package var bound: Bound
   /// The maximum number of entries to remove, or `nil` for no limit.
   package var limit: Int?
+  /// Whether `~` was given without `LIMIT`, which selects `defaultLimit`.
+  var hasDefaultLimit = false
+
+  /// The same as in Redis with its default settings.
+  static let defaultLimit = 10_000
 }
 
 extension StreamTrim {
@@ -75,8 +80,12 @@ extension StreamTrim {
       guard limit == nil || isApproximate else {
         throw CommandError("ERR syntax error, LIMIT cannot be used without the special ~ option")
       }
-      // `~` permits keeping extra entries. This implementation trims exactly, up to `LIMIT`.
-      return bound.map { StreamTrim(bound: $0, limit: limit.flatMap { $0 > 0 ? Int($0) : nil }) }
+      // `~` permits keeping extra entries. This implementation trims exactly, up to the limit.
+      return bound.map {
+        StreamTrim(
+          bound: $0, limit: limit.flatMap { $0 > 0 ? Int($0) : nil },
+          hasDefaultLimit: isApproximate && limit == nil)
+      }
     }
   }
 }
@@ -84,8 +93,9 @@ extension StreamTrim {
 extension RecordStream {
   /// Trims the stream and returns the number of records removed.
   @discardableResult
-  mutating func trim(_ options: StreamTrim, _ usage: inout LogUsage) -> Int {
-    trim(&usage, limit: options.limit ?? .max) { oldest, count, _ in
+  mutating func trim(_ options: StreamTrim, limitsWork: Bool, _ usage: inout LogUsage) -> Int {
+    let limit = limitsWork && options.hasDefaultLimit ? StreamTrim.defaultLimit : options.limit
+    return trim(&usage, limit: limit ?? .max) { oldest, count, _ in
       switch options.bound {
       case .maxLength(let length): count > length
       case .minID(let id): oldest < id

@@ -53,8 +53,8 @@ struct ClientState: ~Copyable {
 
   /// How a request must be handled, given the state of the connection.
   enum RequestKind {
-    /// A keyspace command, which the node executes.
-    case keyspace(isWrite: Bool)
+    /// A keyspace command, which the node executes. See `ReadCommand.isScan`.
+    case keyspace(isWrite: Bool, isScan: Bool = false)
     /// A command for `StreamPoll`.
     case poll(Command)
     /// `RAFT SESSION <session> <number>` in a transaction.
@@ -92,7 +92,7 @@ struct ClientState: ~Copyable {
       let command = try Command(keyCommand, arguments)
       switch command {
       case .read(.streamRead(let read)) where read.blockMilliseconds != nil: return .poll(command)
-      case .read: return .keyspace(isWrite: false)
+      case .read(let read): return .keyspace(isWrite: false, isScan: read.isScan)
       case .write(let write): return write.isPoll ? .poll(command) : .keyspace(isWrite: true)
       }
     } catch {

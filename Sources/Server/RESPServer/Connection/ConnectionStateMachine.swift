@@ -283,12 +283,16 @@ struct ConnectionStateMachine: ~Copyable {
     case nil: break
     }
     if let batch = postponed.take() { return startBatch(batch) }
-    var batch = RequestBatch()
+    var (batch, hasScan) = (RequestBatch(), false)
     while let item = inbox.next() {
       if case .request(let arguments) = item {
         let kind = client.classify(arguments)
-        if case .keyspace(let isWrite) = kind, batch.hasCapacity(for: arguments) {
+        // A scan never shares a batch with a write, which would tie it to the state machine lane.
+        if case .keyspace(let isWrite, let isScan) = kind, batch.hasCapacity(for: arguments),
+          !(isWrite && hasScan), !(isScan && batch.isWrite)
+        {
           batch.add(arguments, isWrite: isWrite)
+          hasScan = hasScan || isScan
           continue
         }
         // A poll gains nothing from its own attempt if it can share an entry with earlier writes.

@@ -9,7 +9,7 @@ import RaftLog
 /// An operation is retried only if the failed attempt had no effect and the client is still
 /// waiting. The result is delivered at most once, on the event loop.
 ///
-/// The operation moves between the event loop and the state machine lane. Only one thread accesses
+/// The operation moves between the event loop and the lanes. Only one thread accesses
 /// it at a time, so it needs no lock.
 final class ClientOperation: @unchecked Sendable {
   enum Work {
@@ -92,6 +92,8 @@ final class ClientOperation: @unchecked Sendable {
     case readerRegistered
     /// The poll would change a consumer group.
     case needsProposal
+    /// The first request of the batch is too slow for the state machine lane.
+    case needsCopy(RequestBatch)
     /// The keyspace was read for `WriteAdmission`. The output is `nil` if it is within the limit.
     case checked(KeyspaceUsage, Output?)
     case failure(ReplicatedLogError)
@@ -226,10 +228,7 @@ final class ClientOperation: @unchecked Sendable {
     keyspace.localTime = service.host.wallClockMilliseconds
     switch work {
     case .read(let batch):
-      return .success(
-        makeOutput(for: batch) { emit in
-          keyspace.execute(batch.requests, bytesMax: ReplyBuilder.bytesMax, emit)
-        })
+      return execute(batch, on: keyspace, stepsMax: service.options.inlineStepsMax)
     case .poll(let request, let reader, _):
       let reply =
         switch request.command {
@@ -247,6 +246,30 @@ final class ClientOperation: @unchecked Sendable {
         Output(replies: [.small(.ok, ticket.version)], watchVersion: keyspace.version))
     case .admit, .write, .evaluateReplies: preconditionFailure("operation is not a read")
     }
+  }
+
+  private func execute(_ batch: RequestBatch, on keyspace: Keyspace, stepsMax: Int) -> AttemptResult
+  {
+    var hasReply = false
+    let output = makeOutput(for: batch) { emit in
+      keyspace.execute(batch.requests, bytesMax: ReplyBuilder.bytesMax, stepsMax: stepsMax) {
+        hasReply = true
+        emit($0)
+      }
+    }
+    return hasReply ? .success(output) : .needsCopy(batch)
+  }
+
+  private func executeOnCopy(_ batch: RequestBatch) {
+    service.slowReads.add(
+      .init(isWanted: { [self] in client.isWaiting(for: ticket) }) { [self] result in
+        switch result {
+        case .success(var keyspace):
+          keyspace.localTime = service.host.wallClockMilliseconds
+          finishAttempt(with: execute(batch, on: keyspace, stepsMax: .max))
+        case .failure(let error): finishAttempt(with: .failure(error))
+        }
+      })
   }
 
   private func makeReplyBuilder() -> ReplyBuilder {
@@ -285,6 +308,7 @@ final class ClientOperation: @unchecked Sendable {
     case .success(let output): finish(with: output)
     case .readerRegistered: if case .poll(_, _, let poll) = work { poll.didBlock() }
     case .needsProposal: if case .poll(_, _, let poll) = work { poll.propose() }
+    case .needsCopy(let batch): executeOnCopy(batch)
     case .checked(let usage, let output):
       service.admission.synchronize(with: usage, at: service.host.now)
       if let output { finish(with: output) } else { retry() }

@@ -22,6 +22,7 @@ package final class ClientService: Sendable {
   let clients: ClientRegistry
   let sentinel: SentinelService
   let admission: WriteAdmission
+  let slowReads: SlowReadQueue
   let keyspaceServices: KeyspaceServices
   let encoder = ReplyEncoder()
   private let startedAt: Duration
@@ -41,6 +42,7 @@ package final class ClientService: Sendable {
     clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax)
     sentinel = SentinelService(log, on: host, options, clients)
     admission = WriteAdmission(log, logger: logger)
+    slowReads = SlowReadQueue(log)
     host.execute(watchForOutage)
   }
 
