@@ -54,7 +54,9 @@
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
       switch error {
-      case NIOSSLError.uncleanShutdown: context.fireErrorCaught(error)
+      // The input ended without a close_notify, and the usual event for its end follows. Every
+      // protocol here delimits its messages, and the remote host may still be reading.
+      case NIOSSLError.uncleanShutdown: break
       case is NIOSSLError, is BoringSSLError, is NIOSSLExtraError:
         context.fireErrorCaught(explain(error, context))
       default: context.fireErrorCaught(error)

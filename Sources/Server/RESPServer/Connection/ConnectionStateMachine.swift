@@ -357,8 +357,6 @@ struct ConnectionStateMachine: ~Copyable {
   private mutating func startPoll(_ command: Command, _ arguments: [[UInt8]]) -> Action {
     var batch = RequestBatch()
     batch.add(arguments, isWrite: command.isWrite)
-    // A closing connection must not block, so execute the command like any other.
-    guard !isClosing || !command.blocks else { return startBatch(batch) }
     let request = StreamPoll.Request(command: command, batch: batch)
     let bytes = batch.allocatedBytes + (command.blockingRead?.memoryBytes ?? 0)
     return .poll(request, beginOperation(bytes: bytes))

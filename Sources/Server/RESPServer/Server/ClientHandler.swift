@@ -143,8 +143,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     }
     // The client will send no more requests, but may still be reading replies.
     isInputClosed = true
-    if connection.isClosed { return context.close(promise: nil) }
-    drainAndClose()
+    if connection.isClosed { flushAndClose(context, mode: .all) } else { drainAndClose() }
   }
 
   func channelWritabilityChanged(context: ChannelHandlerContext) {
@@ -214,6 +213,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       let poll = StreamPoll(request, ticket, for: self, service, on: context.eventLoop)
       blockedState = .poll(poll)
       poll.start()
+      if connection.isClosing { stopWaiting() }
     case .watch(let ticket): ClientOperation(.watch, for: self, ticket, nil, service).start()
     case .loadPart(let reply): loadPartIfWanted(of: reply)
     case .serverRequest(let request, let ticket): startServerRequest(request, ticket)
@@ -362,8 +362,17 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     // closes. Other server requests are not canceled and run to completion.
     guard case .waitForReplicas = request else { return }
     blockedState = .replication(task)
-    // Do not block a connection that is closing.
-    if connection.isClosing { task.cancel() }
+    if connection.isClosing { stopWaiting() }
+  }
+
+  /// Makes the blocking command reply with what is available now. A closing connection must not
+  /// wait, because the client may be gone.
+  private func stopWaiting() {
+    switch blockedState {
+    case .none: break
+    case .replication(let task): task.cancel()
+    case .poll(let poll): poll.end(with: .nullArray)
+    }
   }
 
   private func clearBlockedState() {
@@ -468,9 +477,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// Processes the requests already received, then closes the connection.
   func drainAndClose() {
     connection.drainAndClose()
-    // End blocking commands now, because they might never complete.
-    if case .replication(let task) = blockedState { task.cancel() }
-    if !unblock(withError: false) { process() }
+    stopWaiting()
+    process()
   }
 
   /// Discards unprocessed requests and closes the connection after sending the pending replies.

@@ -105,7 +105,11 @@ package final class ClientService: Sendable {
     // Back off, because thousands of clients may wait for a replica that is down.
     var interval = ClientOperation.retryInterval
     while true {
-      guard let status = try? await log.status() else { return 0 }
+      // A canceled task must still count the replicas, and `log.status()` would throw.
+      let status = await withCheckedContinuation { continuation in
+        log.runtime.withStatus { continuation.resume(returning: $0) }
+      }
+      guard let status else { return 0 }
       let voters = status.configuration.configuration.members.count(where: \.suffrage.votes)
       let replicas = max(voters / 2, status.peers.count { $0.match >= index })
       let hasTimedOut = deadline.map { host.now >= $0 } ?? false

@@ -11,8 +11,8 @@ import RaftLog
 /// group, so idle consumers write nothing to the log. If another consumer gets the records first, a
 /// blocking read starts over.
 ///
-/// Invariant: a timeout never ends the command while its proposal is in flight, because the reply
-/// would hide the records that the proposal delivers.
+/// Invariant: `end` only cuts a wait short. It has no effect before the streams have been checked or
+/// while a proposal is in flight, because its reply would hide records.
 ///
 /// Use this class only on the event loop.
 final class StreamPoll: @unchecked Sendable {
@@ -32,7 +32,7 @@ final class StreamPoll: @unchecked Sendable {
   /// Whether `BlockedReaders` has promised records to the reader.
   private var isWoken = false
   private var isProposing = false
-  /// The reply with which to end the command if the proposal in flight delivers nothing.
+  /// The reply with which to end the command if the check or the proposal in flight finds nothing.
   private var pendingEnd: Reply?
   private var timer: Scheduled<Void>?
   /// The time at which the reader was first registered.
@@ -70,6 +70,7 @@ final class StreamPoll: @unchecked Sendable {
   /// timeout send a null reply before the streams had been checked.
   func didBlock() {
     guard client.isWaiting(for: ticket), blockedSince == nil else { return }
+    if let pendingEnd { return client.finish(ticket, pendingEnd) }
     blockedSince = service.host.now
     guard let timeout = request.command.blockingRead?.blockMilliseconds, timeout > 0 else { return }
     timer = loop.scheduleTask(in: .milliseconds(timeout)) { [self] in end(with: .nullArray) }
@@ -82,9 +83,10 @@ final class StreamPoll: @unchecked Sendable {
     ClientOperation(.admit(request.batch), for: client, ticket, nil, service).start()
   }
 
-  /// Ends the wait with `reply`, as soon as no proposal is in flight.
+  /// Ends the command with `reply` as soon as it would wait.
   func end(with reply: Reply) {
-    if isProposing { pendingEnd = pendingEnd ?? reply } else { client.finish(ticket, reply) }
+    let isWaiting = blockedSince != nil && !isProposing
+    if isWaiting { client.finish(ticket, reply) } else { pendingEnd = pendingEnd ?? reply }
   }
 
   /// Returns `true` if `output` is that of a proposal that found no records, and the poll continues.
