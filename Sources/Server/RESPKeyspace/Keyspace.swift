@@ -51,8 +51,10 @@ package struct Keyspace: Sendable {
 
   /// The index of the last applied entry.
   package internal(set) var appliedIndex: LogIndex = 0
-  /// The index of the last applied transaction whose format supports `WATCH`.
-  package internal(set) var version: LogIndex = 0
+  /// Whether a transaction whose format supports `WATCH` has been applied.
+  var hasVersions = false
+  /// The version that a change gives to a key. Every entry has its own, whatever its kind.
+  package var version: LogIndex { hasVersions ? appliedIndex : 0 }
   /// The leader's time as of the last applied transaction, in milliseconds since the Unix epoch. It
   /// alone decides which keys have expired.
   var clock: Int64 = 0
@@ -255,7 +257,7 @@ package struct Keyspace: Sendable {
 
   /// Modifies a stream that exists, in place, and then enforces its retention policy.
   ///
-  /// As in Redis, the key counts as written for `WATCH` only if records were added or removed.
+  /// The key counts as written for `WATCH` if its `watchedState` changes.
   mutating func modifyStream<T>(
     _ key: [UInt8], wakesReaders: Bool = true,
     _ body: (inout RecordStream, inout LogUsage) throws(CommandError) -> T
@@ -263,7 +265,7 @@ package struct Keyspace: Sendable {
     guard var stream = items[key, default: .missing].value.takeStream() else {
       preconditionFailure("the key does not hold a stream")
     }
-    let (bytes, deadline) = (stream.memoryBytes, stream.trimDeadline)
+    let (bytes, deadline, state) = (stream.memoryBytes, stream.trimDeadline, stream.watchedState)
     let result: Result<T, CommandError>
     do { result = .success(try body(&stream, &logUsage)) } catch { result = .failure(error) }
     stream.enforceRetention(default: defaultRetention, at: clock, &logUsage)
@@ -272,7 +274,7 @@ package struct Keyspace: Sendable {
     usedBytes += stream.memoryBytes - bytes
     trimDeadlines.move(stream.key, from: deadline, to: stream.trimDeadline)
     if wakesReaders { changedStreams?.insert(key) }
-    let isWritten = exchange(&stream.hasRecordChanges, with: false)
+    let isWritten = stream.watchedState != state
     func store(_ item: inout Item, version: LogIndex) {
       item.value = .stream(stream)
       if isWritten { item.version = version }

@@ -94,7 +94,7 @@ extension Keyspace {
     // Snapshots of the same age as a legacy entry have no versions and no clock, and replicas must
     // agree whether they replay the entry or restore such a snapshot.
     if !transaction.isLegacy {
-      version = index
+      hasVersions = true
       advanceClock(to: Int64(clamping: transaction.time))
     }
     let payloadBytes = transaction.payloadBytes

@@ -20,8 +20,6 @@ struct RecordStream: Sendable {
   var retention: StreamRetention?
   /// The time at which to enforce the age limit next, or 0.
   var trimDeadline: Int64 = 0
-  /// Whether records have been added or removed since this property was cleared.
-  var hasRecordChanges = false
   private(set) var groups = SortedMap<MemberName, ConsumerGroup>()
   private var groupBytes = 0
 
@@ -29,12 +27,18 @@ struct RecordStream: Sendable {
 
   var memoryBytes: Int { 192 + records.memoryBytes + groupBytes }
 
+  /// Changes whenever the stream does, apart from its groups and the locations of its records. An
+  /// append changes `addedCount`, and a removal without an append changes the length.
+  var watchedState: (Int64, Int, StreamID, StreamID, StreamRetention?) {
+    (addedCount, records.count, lastID, maxDeletedID, retention)
+  }
+
   // MARK: Records
 
   mutating func append(_ record: StreamRecord, _ usage: inout LogUsage) {
     records.append(record)
     usage.add(record.location, key: key)
-    (lastID, addedCount, hasRecordChanges) = (record.id, addedCount &+ 1, true)
+    (lastID, addedCount) = (record.id, addedCount &+ 1)
   }
 
   /// Removes the oldest record for as long as `shouldRemove` is true, and returns their number.
@@ -59,7 +63,6 @@ struct RecordStream: Sendable {
         usage.remove(first.location, key: key)
         removed += 1
       }
-      hasRecordChanges = true
     }
     return removed
   }
@@ -71,7 +74,7 @@ struct RecordStream: Sendable {
       guard let location = records.location(of: id, &cursor) else { continue }
       found.append(id)
       usage.remove(location, key: key)
-      (maxDeletedID, hasRecordChanges) = (max(maxDeletedID, id), true)
+      maxDeletedID = max(maxDeletedID, id)
     }
     let count = found.count
     while let next = found.first {
