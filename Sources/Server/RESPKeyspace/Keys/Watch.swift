@@ -9,6 +9,9 @@ package struct Watch: Hashable, Sendable {
   package var version: LogIndex
 
   package init(key: [UInt8], version: LogIndex) { (self.key, self.version) = (key, version) }
+
+  /// Stands for a `WATCH` that has failed. It aborts the transaction, as no keyspace has its version.
+  package static let failed = Watch(key: [], version: .max)
 }
 
 /// Records when keys were deleted, in constant space.
@@ -45,6 +48,7 @@ extension Keyspace {
   /// Returns whether none of the keys has been written, deleted or has expired since its `WATCH`.
   func isUnchanged(_ watches: [Watch]) -> Bool {
     watches.allSatisfy { watch in
+      guard watch.version <= version else { return false }
       guard let item = storedItem(watch.key) else {
         return deletions.lastVersion(of: watch.key) <= watch.version
       }

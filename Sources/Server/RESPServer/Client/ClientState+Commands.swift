@@ -61,6 +61,7 @@ extension ClientState {
       }
     } catch {
       transaction?.abort()
+      if arguments.count > 1, arguments[0].matchesKeyword("WATCH") { watches.fail() }
       return .reply(error.reply)
     }
   }
@@ -177,8 +178,9 @@ extension ClientState {
       return .reply(
         .error("EXECABORT Transaction discarded because of previous errors."))
     }
-    guard !watches.hasFailure else { return .reply(.nullArray) }
-    if !watches.confirmed.isEmpty { transaction.setWatches(watches.confirmed) }
+    // Only the log can tell whether a request of a session has been executed before.
+    if watches.hasFailure, transaction.options.session == nil { return .reply(.nullArray) }
+    transaction.setWatches(watches.hasFailure ? [.failed] : watches.confirmed)
     return transaction.commands.isEmpty && transaction.options.isEmpty
       ? .reply(transaction.mergeReplies([])) : .exec(transaction)
   }

@@ -36,6 +36,7 @@ struct QueuedTransaction {
   }
 
   mutating func setWatches(_ watches: [Watch]) {
+    guard !watches.isEmpty else { return }
     options.watches = watches
     memoryBytes += options.bytes
   }

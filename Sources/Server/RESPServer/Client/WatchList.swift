@@ -20,12 +20,14 @@ struct WatchList {
     hasEarlierFailure = hasFailure
     let bytes = memoryBytes + keys.reduce(0) { $0 + $1.count + 64 }
     guard bytes <= Self.bytesMax else {
-      hasEarlierFailure = true
       throw CommandError(
         "ERR the watched keys take \(bytes) bytes (limit \(Self.bytesMax)); watch fewer keys")
     }
     (unconfirmed, memoryBytes) = (keys, bytes)
   }
+
+  /// Records that a `WATCH` was rejected.
+  mutating func fail() { hasEarlierFailure = true }
 
   mutating func confirm(at version: LogIndex) {
     confirmed += exchange(&unconfirmed, with: []).map { Watch(key: $0, version: version) }
