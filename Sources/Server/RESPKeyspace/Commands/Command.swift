@@ -75,8 +75,18 @@ extension Command {
 }
 
 extension CommandError {
+  /// The commands with which lock libraries load and run their scripts.
+  private static let scriptCommands = [
+    "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "FCALL", "FCALL_RO", "FUNCTION",
+  ]
+
   /// Returns Redis's "unknown command" error, which quotes the start of the request.
   package static func unknown(_ arguments: [[UInt8]]) -> CommandError {
+    if scriptCommands.contains(where: arguments[0].matchesKeyword) {
+      return CommandError(
+        "ERR unknown command '\(arguments[0].quoted)': raftlog does not run scripts; use DELIFEQ "
+          + "to release a lock and SET IFEQ to renew it")
+    }
     var text = ""
     for argument in arguments.dropFirst() {
       guard text.utf8.count < 128 else { break }
