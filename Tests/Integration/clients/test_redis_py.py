@@ -95,6 +95,18 @@ def server_commands(node):
     assert node().dbsize() == 0
 
 
+def scripts(node):
+    lock = node().lock("lock", timeout=3600)
+    assert lock.acquire()
+    for action in (
+        lock.release,
+        lambda: node().eval("return 1", 0),
+        lambda: node().script_load("return 1"),
+    ):
+        with pytest.raises(redis.ResponseError, match="unknown command.*DELIFEQ.*SET IFEQ"):
+            action()
+
+
 def connect(node, options):
     return redis.Redis(
         HOST,
@@ -125,6 +137,7 @@ def connect(node, options):
         stream_commands,
         stream_tailing_and_trimming,
         server_commands,
+        scripts,
     ],
 )
 def test_redis_py_works_across_nodes(cluster, scenario, options):

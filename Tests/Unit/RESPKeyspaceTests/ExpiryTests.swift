@@ -129,7 +129,8 @@ import Testing
     ("m", "SET m v PXAT 1", true), ("s", "XADD s MAXLEN 0 1 f v", true),
     ("k", "SET k v NX", false), ("k", "INCR k", false), ("k", "@ 4999", false),
     ("m", "DEL m k", false), ("m", "FLUSHALL", false), ("s", "XGROUP DESTROY s g", false),
-    ("s", "XTRIM s MAXLEN 0", false),
+    ("s", "XTRIM s MAXLEN 0", false), ("s", "XSETID s 5", true),
+    ("s", "XRETENTION SET s MAXLEN 5", true), ("s", "XRETENTION SETDEFAULT MAXLEN 5", false),
   ])
   mutating func watchDetectsChanges(key: String, script: String, isChange: Bool) throws {
     for line in ["SET k v PXAT 5000", "XGROUP CREATE s g 0 MKSTREAM"] { _ = shell.run(line) }

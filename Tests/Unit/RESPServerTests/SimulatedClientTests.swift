@@ -123,6 +123,71 @@ import Testing
     #expect(try readReplies(client) == "+PONG\r\n" && socket.readCount == 1)
   }
 
+  /// The input ends at each point of the first read: its check, its proposal and its reply.
+  @Test(arguments: [("XREAD", "0"), ("XREADGROUP GROUP g c", ">")])
+  func halfClosedConnectionGetsTheAvailableRecords(command: String, position: String) throws {
+    let leader = try cluster.leader()
+    let follower = try #require(cluster.nodes.first { $0 != leader })
+    let writer = try connect(to: leader)
+    func read(_ key: String) -> String { "\(command) BLOCK 0 STREAMS \(key) \(position)\r\n" }
+    func records(_ key: String) -> String {
+      "*1\r\n*2\r\n$1\r\n\(key)\r\n*1\r\n*2\r\n$3\r\n1-0\r\n*2\r\n$1\r\nf\r\n$1\r\nv\r\n"
+    }
+    for microseconds in [0, 100, 300, 1000, 3000, 10_000, 100_000] {
+      let groups = ["a", "b", "c"].map { "XGROUP CREATE \($0) g 0 MKSTREAM\r\n" }.joined()
+      try writer.writeInbound(
+        ByteBuffer(string: "FLUSHALL\r\n\(groups)XADD a 1 f v\r\nXADD c 1 f v\r\n"))
+      cluster.advance(by: .milliseconds(200))
+      let client = try connect(to: follower)
+      try client.writeInbound(ByteBuffer(string: read("a") + read("b") + read("c") + read("b")))
+      cluster.advance(by: .microseconds(microseconds))
+      client.pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)
+      cluster.advance(by: .seconds(1))
+      #expect(try readReplies(client) == records("a") + "*-1\r\n" + records("c") + "*-1\r\n")
+      #expect(!client.isActive)
+    }
+  }
+
+  @Test func halfCloseAfterQuitKeepsUnsentReplies() throws {
+    let client = try connect(to: try cluster.leader())
+    let socket = try client.pipeline.syncOperations.handler(type: MockSocket.self)
+    socket.stallsWrites = true
+    try client.writeInbound(ByteBuffer(string: "QUIT\r\n"))
+    client.pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)
+    #expect(client.isActive)
+    socket.completeWrites()
+    #expect(!client.isActive)
+  }
+
+  /// A `WATCH` fails because the node has no leader, or because it names too many keys.
+  @Test(arguments: [false, true]) func failedWatchAbortsOnlyNewTransactions(isTooLong: Bool) throws
+  {
+    let leader = try cluster.leader()
+    let follower = try #require(cluster.nodes.first { $0 != leader })
+    let client = try connect(to: follower)
+    func lastReply(to lines: String...) throws -> Substring? {
+      try client.writeInbound(ByteBuffer(string: lines.map { $0 + "\r\n" }.joined()))
+      cluster.advance(by: .seconds(5))
+      return try readReplies(client).split(separator: "\r\n").last
+    }
+    func failWatch() throws {
+      if !isTooLong { cluster.isolate(follower) }
+      let keys = String(repeating: " n", count: isTooLong ? 20_000 : 1)
+      #expect(try lastReply(to: "WATCH" + keys)?.first == "-")
+      cluster.heal()
+    }
+    func increment(_ number: Int) throws -> Substring? {
+      try lastReply(to: "MULTI", "RAFT SESSION 1 \(number)", "INCR n", "EXEC")
+    }
+    #expect(try lastReply(to: "RAFT SESSION", "WATCH n") == "+OK" && increment(1) == ":1")
+    try failWatch()
+    #expect(try increment(1) == ":1")
+    try failWatch()
+    #expect(try increment(2) == "*-1" && increment(2) == "*-1")
+    try failWatch()
+    #expect(try lastReply(to: "MULTI", "INCR n", "EXEC") == "*-1" && increment(3) == ":2")
+  }
+
   /// After `QUIT` or a half-close, a client has one minute to read its remaining replies, and then
   /// two seconds to close the connection.
   @Test(arguments: [false, true]) func closingConnectionDrainsRepliesUntilTimeout(

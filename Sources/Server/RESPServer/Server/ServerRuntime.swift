@@ -1,4 +1,5 @@
 import LogFormat
+import Raft
 import RaftLog
 
 /// What the server needs from a node's runtime, apart from proposing commands and reading state.
@@ -9,6 +10,9 @@ protocol ServerRuntime: Sendable {
   var outage: Outage? { get }
   func explain(_ error: ReplicatedLogError) -> ReplicatedLogError
   func resign(then completion: @escaping @Sendable () -> Void)
+
+  // For `WAIT`.
+  func withStatus(_ body: @escaping @Sendable (Status?) -> Void)
 
   // For expiry, log cleaning and writes to a full disk.
   var leaderTerm: Term? { get }
