@@ -3,7 +3,9 @@
 #
 #   Tests/setup.sh build       liblz4 and pkg-config
 #   Tests/setup.sh python      the Python packages of the tests, in .build/venv
-#   Tests/setup.sh [test]      both, and the tools of the default test tier
+#   Tests/setup.sh redis       Redis 8 for the differential tests, in .build/redis; skipped without
+#                              micromamba
+#   Tests/setup.sh [test]      all three, and the tools of the default test tier
 #   Tests/setup.sh extended    also the tools of the extended tier, including a browser
 #   Tests/setup.sh containers  Buildah, a Debian base system, Compose and a Kubernetes API server;
 #                              needs micromamba and takes minutes
@@ -15,14 +17,14 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 PATH=$PATH:/usr/sbin:/sbin
 case ${1:-test} in
-  build | python) groups=$1 ;;
-  test) groups="build python test" ;;
-  extended) groups="build python test extended" ;;
+  build | python | redis) groups=$1 ;;
+  test) groups="build python redis test" ;;
+  extended) groups="build python redis test extended" ;;
   containers) groups="build python test containers" ;;
   s3) groups="build s3" ;;
   release) groups="build release" ;;
   measure) groups="build measure" ;;
-  *) echo "usage: $0 [build|python|test|extended|containers|s3|release|measure]" >&2; exit 64 ;;
+  *) echo "usage: $0 [build|python|redis|test|extended|containers|s3|release|measure]" >&2; exit 64 ;;
 esac
 
 missing=()
@@ -104,6 +106,15 @@ if [[ $groups == *containers* ]]; then
     "${as_root[@]}" tar -C "$tools/debian" --exclude='*.deb' -cf "$tools/debian.tar" .
     "${as_root[@]}" rm -rf --one-file-system "$tools/debian"
   fi
+fi
+
+# The replies must match exactly, so a new version of Redis needs a look at its changes.
+redis=8.8.0
+if [[ $groups == *redis* && $(.build/redis/bin/redis-server --version 2>&1) != *"v=$redis "* ]]; then
+  rm -rf .build/redis
+  has micromamba && micromamba create --quiet --yes --prefix "$PWD/.build/redis" \
+    --channel conda-forge "redis-server=$redis" ||
+    echo "cannot install Redis $redis with micromamba; the differential tests cannot run" >&2
 fi
 
 if [[ $groups == *s3* ]]; then

@@ -23,6 +23,9 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: .ci/run
 
   macos:
@@ -35,6 +38,9 @@ jobs:
       - uses: maxim-lobanov/setup-xcode@v1
         with:
           xcode-version: latest-stable
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: Tests/setup.sh build
       - run: swift build
       - run: Docs/Examples/demo.sh --input LICENSE

@@ -1,4 +1,4 @@
-"""Sends the same commands to Redis 7.0 and to a cluster, and compares the replies.
+"""Sends the same commands to Redis 8 and to a cluster, and compares the replies.
 
 Docs/Guides/Redis.md lists the intended differences.
 """
@@ -11,10 +11,10 @@ import pytest
 
 from harness import resp
 from harness.cluster import HOST, free_port
-from harness.process import spawn, wait_until
-from harness.redis_commands import COMMANDS, Generator, name_of
+from harness.process import REPOSITORY, spawn, unavailable, wait_until
+from harness.redis_commands import COMMANDS, Generator, Repair, name_of
 
-pytestmark = pytest.mark.needs("redis-check-rdb")
+REDIS = REPOSITORY / ".build/redis"
 
 
 class Time:
@@ -58,11 +58,20 @@ def replace(reply, field, function):
     reply[position] = function(reply[position])
 
 
+def remove(reply, *names):
+    """Removes fields that Redis has added since 7.0, if they are present."""
+    for position in reversed(range(1, len(reply), 2)):
+        if reply[position][1:] in names:
+            del reply[position : position + 2]
+
+
 def normalize(command, reply):
     """Replaces the parts of a reply that depend on the clock or on the implementation."""
     name = name_of(command)
     if is_error(reply):
         return reply
+    if isinstance(command, Repair):
+        return ":0"
     if name in ("TTL", "EXPIRETIME"):
         return Time(reply, units_per_second=1)
     if name in ("PTTL", "PEXPIRETIME"):
@@ -80,14 +89,19 @@ def normalize(command, reply):
     if name == "XINFO CONSUMERS":
         for consumer in reply[1:]:
             replace(consumer, "idle", Time)
+            remove(consumer, "inactive")
     if name == "XINFO STREAM":
         for field in ("radix-tree-keys", "radix-tree-nodes"):
             replace(reply, field, lambda number: number[0])
+        remove(reply, "idmp-duration", "idmp-maxsize", "pids-tracked")
+        remove(reply, "iids-tracked", "iids-added", "iids-duplicates")
         for group in fields(reply)["$groups"][1:] if len(command) > 3 else []:
+            remove(group, "nacked-count")
             for entry in fields(group)["$pending"][1:]:
                 entry[3] = Time(entry[3])
             for consumer in fields(group)["$consumers"][1:]:
                 replace(consumer, "seen-time", Time)
+                remove(consumer, "active-time")
                 for entry in fields(consumer)["$pending"][1:]:
                     entry[2] = Time(entry[2])
     return reply
@@ -159,6 +173,24 @@ def first_difference(from_redis, from_cluster, redis_port):
     return None
 
 
+def lag_features(stream):
+    """Yields the states in which Redis 7.0 had a wrong lag, given the reply to XINFO STREAM FULL."""
+
+    def id(reply):
+        return tuple(map(int, reply[1:].split("-")))
+
+    first, deleted = id(stream["$recorded-first-entry-id"]), id(stream["$max-deleted-entry-id"])
+    for group in map(fields, stream["$groups"][1:]):
+        read, lag, added = group["$entries-read"], group["$lag"], stream["$entries-added"]
+        if read[0] == lag[0] == ":" and int(read[1:]) + int(lag[1:]) < int(added[1:]):
+            if stream["$length"] == ":0":
+                yield "all unread records were removed"
+            elif id(group["$last-delivered-id"]) < deleted < first:
+                yield "the oldest unread record was deleted"
+            else:
+                yield "unread records were trimmed"
+
+
 def features(command, reply):
     """Yields the name of a command that had a result, and the rare states that its reply shows."""
     name = name_of(command)
@@ -181,6 +213,8 @@ def features(command, reply):
             yield "the lag was unknown"
         if name == "XINFO STREAM" and "about" in str(reply):
             yield "XINFO STREAM listed consumers"
+        if name == "XINFO STREAM" and len(command) > 3:
+            yield from lag_features(fields(reply))
 
 
 FEATURES = {
@@ -191,19 +225,27 @@ FEATURES = {
     "several consumers had pending records",
     "a pending record was deleted",
     "the lag was unknown",
+    "all unread records were removed",
+    "the oldest unread record was deleted",
+    "unread records were trimmed",
     "XINFO STREAM listed consumers",
 }
 
 
+@pytest.fixture(scope="module")
+def redis_server(session_directory):
+    """The path of a copy of Redis, which any user can run."""
+    if not (REDIS / "bin/redis-server").is_file():
+        unavailable("needs Redis 8; install micromamba and run `Tests/setup.sh redis`")
+    return shutil.copytree(REDIS, session_directory / "redis", symlinks=True) / "bin/redis-server"
+
+
 @pytest.fixture
-def redis_port():
+def redis_port(redis_server):
     """The port of a running Redis server."""
     port = free_port()
-    # Debian's redis-tools has no redis-server, but redis-check-rdb is the same executable, which
-    # selects its mode by argv[0].
-    executable = shutil.which("redis-server") or shutil.which("redis-check-rdb")
     settings = ["--bind", HOST, "--port", port, "--save", "", "--appendonly", "no", "--hz", 500]
-    spawn("redis-server", *settings, executable=executable, stdout="redis.stderr")
+    spawn(redis_server, *settings, stdout="redis.stderr")
 
     def is_ready():
         with contextlib.suppress(ConnectionError), resp.Connection(port) as client:

@@ -38,6 +38,7 @@ STREAM_COMMANDS = {
 }
 TRANSACTION_COMMANDS = dict.fromkeys("MULTI EXEC DISCARD WATCH UNWATCH".split(), 0.3)
 COMMANDS = {**STRING_COMMANDS, **STREAM_COMMANDS, **TRANSACTION_COMMANDS}
+CHANGE_LAG = {"XTRIM", "XDEL", "XSETID", "XREADGROUP", "XGROUP CREATE", "XGROUP SETID"}
 
 # The position of a duration that has no option name before it.
 DURATIONS = {"SETEX": 2, "PSETEX": 2, "EXPIRE": 2, "PEXPIRE": 2, "XCLAIM": 4, "XAUTOCLAIM": 4}
@@ -61,13 +62,34 @@ def depends_on_timing(command):
 
 
 def differs_on_purpose(command):
-    """Whether the command has an argument that raftlog interprets differently from Redis 7.0."""
+    """Whether the command has an argument that raftlog interprets differently from Redis."""
     name = name_of(command)
-    return (
-        (name == "XREAD" and "+" in command)
-        or (name == "XREADGROUP" and f"{ID_MAX}-{ID_MAX}" in command)
-        or (name == "SCAN" and re.fullmatch(r"(-\d+)?", "".join(command[1:2])) is not None)
+    return (name == "XREADGROUP" and f"{ID_MAX}-{ID_MAX}" in command) or (
+        name == "SCAN" and re.fullmatch(r"(-\d+)?", "".join(command[1:2])) is not None
     )
+
+
+class Repair(list):
+    """A command that removes an intended difference from the state. Its replies may differ."""
+
+
+def repairs(command):
+    """Yields the commands after which Redis and raftlog have the same state again."""
+    name, keywords = name_of(command), [argument.upper() for argument in command]
+    # Redis counts a key with a past deadline in DBSIZE until the key is accessed.
+    if name == "SET" and {"EXAT", "PXAT"} & set(keywords):
+        yield ["EXISTS", command[1]]
+    # In Redis, XSETID alone is not a change for WATCH.
+    if name == "XSETID" and len(command) > 1:
+        yield ["PEXPIREAT", command[1], str(3_000_000 * HOUR)]
+    # Redis creates a consumer even if it gets no records.
+    if name in ("XCLAIM", "XAUTOCLAIM") and len(command) > 3:
+        yield Repair(["XGROUP", "CREATECONSUMER", *command[1:4]])
+    if name == "XREADGROUP" and "STREAMS" in keywords:
+        keys = command[keywords.index("STREAMS") + 1 :]
+        for i in (i for i, keyword in enumerate(keywords[:-2]) if keyword == "GROUP"):
+            for key in keys[: len(keys) // 2]:
+                yield Repair(["XGROUP", "CREATECONSUMER", key, *command[i + 1 : i + 3]])
 
 
 class Generator:
@@ -103,10 +125,10 @@ class Generator:
         names = self.rng.choices(list(COMMANDS), self.weights, k=self.rng.randint(low, high))
         commands = []
         for command in map(self.command, names):
-            commands.append(command)
-            if name_of(command) == "SET" and {"EXAT", "PXAT"} & set(map(str.upper, command)):
-                # Redis counts a key with a past deadline in DBSIZE until the key is accessed.
-                commands.append(["EXISTS", command[1]])
+            commands += [command, *repairs(command)]
+            # The next command may hide a wrong lag.
+            if name_of(command) in CHANGE_LAG and self.rng.random() < 0.5:
+                commands.append(["XINFO", "STREAM", self.stream(), "FULL", "COUNT", "1"])
         return commands
 
     def command(self, name):
@@ -249,7 +271,7 @@ class Generator:
             return [key, self.bound(key, "+"), self.bound(key, "-"), *count]
         if name in ("XREAD", "XREADGROUP"):
             keys = [key, *some(self.stream, 0, one([0, 2]))]
-            flags, special = [count, maybe(0.05, "BLOCK", one([1, -1, "x"]))], ["$"]
+            flags, special = [count, maybe(0.05, "BLOCK", one([1, -1, "x"]))], ["$", "+"]
             if name == "XREADGROUP":
                 flags += [["GROUP", group, consumer], maybe(0.1, "NOACK")]
                 special = [">"] * 4

@@ -1,3 +1,5 @@
+import LogBuffers
+import LogFormat
 import RESPCodec
 import RESPKeyspace
 import Testing
@@ -83,6 +85,41 @@ import Testing
     let applied = shell.run(line)
     #expect(reply == (skips ? applied : nil))
     if skips { #expect(shell.run("XINFO STREAM s FULL") == before) }
+  }
+
+  /// Only `XDEL` can make the lag unknown, and nothing can make it wrong.
+  @Test(arguments: [false, true]) mutating func lagCountsTheDeliverableRecords(deletes: Bool) throws
+  {
+    var random = SplitMix64(seed: 3)
+    for id in 4...1000 {
+      let n = Int.random(in: 1...9, using: &random)
+      let lines = [
+        "XADD s \(id) f v", "XADD s \(id) f v", "XADD s \(id) f v", "XADD s MAXLEN \(n) \(id) f v",
+        "XTRIM s MINID \(id + n)", "XRETENTION SET s MAXLEN \(n)", "XRETENTION RESET s",
+        "XREADGROUP GROUP g a COUNT \(n % 2 + 1) STREAMS s >",
+        deletes ? "XDEL s \(max(id - n, 1))" : "XLEN s",
+      ]
+      _ = shell.run(lines.randomElement(using: &random)!)
+      var copy = shell
+      _ = copy.run("XREADGROUP GROUP g counter STREAMS s >")
+      let deliverable = copy.run("XGROUP DELCONSUMER s g counter")
+      for (info, expected) in [
+        (shell.run("XINFO GROUPS s"), deliverable), (copy.run("XINFO GROUPS s"), ":0"),
+      ] {
+        try #require(info.hasSuffix("lag \(expected)") || deletes && info.hasSuffix("lag $-1"))
+      }
+    }
+  }
+
+  @Test(arguments: [3, 4] as [UInt8])
+  mutating func onlyAnOldEntryCanSetTheLastIDBelowADeletedRecord(version: UInt8) throws {
+    _ = shell.run("XDEL s 3")
+    let request = Request.command(Shell.arguments("XSETID s 2"))
+    var entry = Transaction(time: shell.time, requests: [request]).encoded.array
+    entry[4] = version
+    let transaction = try #require(try CommittedTransaction(decoding: entry.rawSpan))
+    _ = shell.keyspace.apply(transaction, at: shell.keyspace.appliedIndex + 1)
+    #expect((shell.run("XADD s 3 f v") == "$3 3-0") == (version == 3))
   }
 
   @Test mutating func oneRequestDeliversABoundedNumberOfRecords() throws {

@@ -56,6 +56,7 @@ import Testing
         // Reuse an ID with another value, which a pending relocation must not overwrite.
         let (id, value) = records.removeLast()
         _ = shell.run("XDEL s \(id)")
+        #expect(shell.run("XSETID s \(lastID) MAXDELETEDID 0-1") == "+OK")
         #expect(shell.run("XSETID s \(records[records.count - 1].id)") == "+OK")
         _ = shell.run("XADD s \(id) f \(value)+")
         records.append((id, value + "+"))

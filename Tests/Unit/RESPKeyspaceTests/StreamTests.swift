@@ -4,7 +4,7 @@ import RESPCodec
 import RESPKeyspace
 import Testing
 
-/// Tests stream commands. Replies follow Redis 7, except that trimming with `~` is exact.
+/// Tests stream commands. Replies follow Redis 8, except that trimming with `~` is exact.
 @Suite struct StreamTests {
   private var shell = Shell()
 
@@ -84,7 +84,7 @@ import Testing
       XREAD COUNT 1 s 0
       -> -ERR syntax error
       XREAD STREAMS a b 0
-      -> -ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.
+      -> -ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.
       """)
   }
 

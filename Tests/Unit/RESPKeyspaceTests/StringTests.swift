@@ -5,7 +5,7 @@ import RESPKeyspace
 import TestSupport
 import Testing
 
-/// Tests string commands against the replies of Redis 7, and the execution of transactions.
+/// Tests string commands against the replies of Redis 8, and the execution of transactions.
 @Suite struct StringTests {
   private var shell = Shell()
 
@@ -127,7 +127,7 @@ import Testing
       MSET a 1 b
       -> -ERR wrong number of arguments for 'mset' command
       FoO
-      -> -ERR unknown command 'FoO', with args beginning with:
+      -> -ERR unknown command 'FoO'
       FoO a b
       -> -ERR unknown command 'FoO', with args beginning with: 'a' 'b'
       FLUSHALL now

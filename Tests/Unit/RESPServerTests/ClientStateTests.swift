@@ -80,7 +80,7 @@ import Testing
           GET a
           -NOAUTH Authentication required.
           NOPE
-          -ERR unknown command 'NOPE', with args beginning with: 
+          -ERR unknown command 'NOPE'
           PING
           -NOAUTH Authentication required.
           MULTI
@@ -241,7 +241,7 @@ import Testing
           SET a lost
           +QUEUED
           NOPE
-          -ERR unknown command 'NOPE', with args beginning with: 
+          -ERR unknown command 'NOPE'
           EXEC
           -EXECABORT Transaction discarded because of previous errors.
           MULTI

@@ -92,9 +92,8 @@ extension CommandError {
       guard text.utf8.count < 128 else { break }
       text += "'\(truncated(argument, bytesMax: 128 - text.utf8.count))' "
     }
-    return CommandError(
-      "ERR unknown command '\(truncated(arguments[0], bytesMax: 128))', with args beginning with: \(text)"
-    )
+    let message = "ERR unknown command '\(truncated(arguments[0], bytesMax: 128))'"
+    return CommandError(text.isEmpty ? message : "\(message), with args beginning with: \(text)")
   }
 
   private static func truncated(_ argument: [UInt8], bytesMax: Int) -> String {

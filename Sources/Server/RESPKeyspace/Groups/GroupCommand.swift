@@ -6,6 +6,11 @@ package struct GroupCommand: Hashable, Sendable {
   fileprivate struct Position: Hashable {
     var id: StreamID?
     var readCount: Int64?
+
+    /// As in Redis, a group cannot have read more records than were appended.
+    func resolved(in stream: RecordStream) -> (id: StreamID, readCount: Int64?) {
+      (id ?? stream.lastID, readCount.map { min($0, stream.addedCount) })
+    }
   }
 
   fileprivate enum Action: Hashable {
@@ -100,8 +105,8 @@ extension Keyspace {
     case (.create, true): throw CommandError("BUSYGROUP Consumer Group name already exists")
     case (.create(let position, _), false):
       return try modifyStream(key) { stream, _ in
-        let lastID = position.id ?? stream.lastID
-        stream.setGroup(ConsumerGroup(lastID: lastID, readCount: position.readCount), named: name)
+        let (id, readCount) = position.resolved(in: stream)
+        stream.setGroup(ConsumerGroup(lastID: id, readCount: readCount), named: name)
         return .ok
       }
     case (.destroy, _):
@@ -110,7 +115,8 @@ extension Keyspace {
     case (.setID(let position), true):
       changedStreams?.insert(key)
       return try modifyGroup(name, in: key) { group, stream, _ in
-        group.move(to: position.id ?? stream.lastID, readCount: position.readCount)
+        let (id, readCount) = position.resolved(in: stream)
+        group.move(to: id, readCount: readCount)
         return .ok
       }
     case (.createConsumer(let consumer), true):

@@ -67,8 +67,7 @@ extension ConsumerGroup {
   ) {
     let delivery = Delivery(consumer: touchConsumer(consumer.name, at: now), time: now, count: 1)
     for (id, _) in IteratorSequence(list) {
-      let counted = stream.hasGap(from: id) ? nil : readCount.map { $0 &+ 1 }
-      move(to: id, readCount: counted ?? stream.addedCount(through: id))
+      move(to: id, readCount: stream.readCount(of: self, through: id))
       if consumer.acknowledges { deliver(id, delivery) }
     }
   }

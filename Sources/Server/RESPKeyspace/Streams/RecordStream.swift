@@ -152,27 +152,32 @@ struct RecordStream: Sendable {
 
   // MARK: Lag
 
-  // These rules reproduce the `entries-read` and `lag` fields of Redis 7.0.
+  // These rules reproduce the `entries-read` and `lag` fields of Redis 8, in constant time.
 
   private var firstID: StreamID { records.first?.id ?? .min }
 
   /// Returns whether `XDEL` has left a gap at or after `id`.
-  func hasGap(from id: StreamID) -> Bool {
-    records.count > 0 && maxDeletedID != .min && maxDeletedID >= max(firstID, id)
-  }
+  private func hasGap(from id: StreamID) -> Bool { maxDeletedID != .min && maxDeletedID >= id }
 
   /// Returns the number of records ever appended through `id`, or `nil` if it cannot be derived.
-  func addedCount(through id: StreamID) -> Int64? {
+  private func addedCount(through id: StreamID) -> Int64? {
     if addedCount == 0 { return 0 }
-    if id > lastID { return nil }
-    if id == lastID || records.count == 0 { return addedCount }
+    if id == lastID { return addedCount }
     guard maxDeletedID < firstID, id <= firstID else { return nil }
     return addedCount &- Int64(records.count) &+ (id == firstID ? 1 : 0)
   }
 
-  /// Returns the number of records that `group` has not read, or `nil` if it cannot be derived.
+  /// Returns the read count of `group` after it has read `id`, the next record.
+  func readCount(of group: ConsumerGroup, through id: StreamID) -> Int64? {
+    // Counting on would leave out the records that were removed before the group read them.
+    let mayHaveSkipped = group.lastID < firstID || hasGap(from: group.lastID)
+    return (mayHaveSkipped ? nil : group.readCount.map { $0 &+ 1 }) ?? addedCount(through: id)
+  }
+
+  /// Returns the number of records that `group` can still read, or `nil` if it cannot be derived.
   func lag(of group: ConsumerGroup) -> Int64? {
-    if addedCount == 0 { return 0 }
+    if addedCount == 0 || records.count == 0 { return 0 }
+    if max(group.lastID, maxDeletedID) < firstID { return Int64(records.count) }
     let read = hasGap(from: group.lastID) ? nil : group.readCount
     return (read ?? addedCount(through: group.lastID)).map { addedCount &- $0 }
   }

@@ -60,8 +60,11 @@ extension StreamRead {
     let rest = arguments.rest
     guard rest.count.isMultiple(of: 2) else {
       throw CommandError(
-        "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified."
-      )
+        isGroupRead
+          ? "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be "
+            + "specified."
+          : "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must "
+            + "be specified.")
     }
     guard isGroupRead == (consumer != nil) else {
       throw CommandError("ERR Missing GROUP option for XREADGROUP")
@@ -76,15 +79,14 @@ extension StreamRead {
 extension StreamRead.Position {
   fileprivate init(_ text: [UInt8], isGroupRead: Bool) throws(CommandError) {
     switch text {
-    case [UInt8(ascii: "$")]:
+    case [UInt8(ascii: "$")], [UInt8(ascii: "+")]:
       guard !isGroupRead else {
         throw CommandError(
-          "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history "
-            + "of this consumer by specifying a proper ID, or use the > ID to get new messages. "
-            + "The $ ID would just return an empty result set.")
+          "ERR The \(text.quoted) ID is meaningless in the context of XREADGROUP: you want to read "
+            + "the history of this consumer by specifying a proper ID, or use the > ID to get new "
+            + "messages. The \(text.quoted) ID would just return an empty result set.")
       }
-      self = .end
-    case [UInt8(ascii: "+")] where !isGroupRead: self = .last
+      self = text == [UInt8(ascii: "$")] ? .end : .last
     case [UInt8(ascii: ">")]:
       guard isGroupRead else {
         throw CommandError(
