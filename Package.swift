@@ -120,7 +120,7 @@ let package = Package(
       "LogRecovery", "LogStorage", "Raft", "RaftNode", metrics, collections("DequeModule"), logging),
     module(
       "Sources/Consensus/RaftTransport", "LogBuffers", "LogFormat", "LogIO", "LogStorage", "Raft",
-      "RaftNode", "RaftRuntime", metrics, logging, nio("NIOCore"),
+      "RaftNode", "RaftRuntime", metrics, collections("DequeModule"), logging, nio("NIOCore"),
       forTLS("NIOEmbedded", in: "swift-nio"), nio("NIOPosix"),
       forTLS("NIOSSL", in: "swift-nio-ssl"), forTLS("NIOTLS", in: "swift-nio"), system),
     module(

@@ -33,7 +33,7 @@ package struct RequestParser: Sendable {
     case awaitingBody(bytes: Int, remaining: Int)
   }
 
-  /// The maximum number of bytes to buffer while waiting for the end of a line.
+  /// The maximum number of bytes in a line.
   private static let lineBytesMax = 64 << 10
 
   /// The maximum capacity reserved up front for arguments. It is enough for most requests.
@@ -62,13 +62,25 @@ package struct RequestParser: Sendable {
   package mutating func next(
     in input: RawSpan, consumed: inout Int
   ) throws(ProtocolError) -> [[UInt8]]? {
-    while consumed < input.byteCount {
+    var steps = Int.max
+    return try next(in: input, consumed: &consumed, steps: &steps)
+  }
+
+  /// Like `next(in:consumed:)`, but deducts its work from `steps`, and also returns `nil` when they
+  /// are used up. A header or an argument takes one step, and an inline command one per byte.
+  package mutating func next(
+    in input: RawSpan, consumed: inout Int, steps: inout Int
+  ) throws(ProtocolError) -> [[UInt8]]? {
+    while consumed < input.byteCount, steps > 0 {
+      steps -= 1
       switch state {
       case .awaitingRequest:
         guard input.byte(at: consumed) == UInt8(ascii: "*") else {
+          let start = consumed
           guard let inlineArguments = try parseInlineCommand(in: input, &consumed) else {
             return nil
           }
+          steps -= consumed - start
           if inlineArguments.isEmpty { continue }
           return inlineArguments
         }
@@ -155,12 +167,11 @@ package struct RequestParser: Sendable {
   private func parseInlineCommand(in input: RawSpan, _ consumed: inout Int) throws(ProtocolError)
     -> [[UInt8]]?
   {
-    guard let end = input.firstOffset(of: UInt8(ascii: "\n"), from: consumed) else {
-      guard input.byteCount - consumed <= Self.lineBytesMax else {
-        throw ProtocolError("too big inline request")
-      }
-      return nil
+    let end = input.firstOffset(of: UInt8(ascii: "\n"), from: consumed)
+    guard (end ?? input.byteCount) - consumed <= Self.lineBytesMax else {
+      throw ProtocolError("too big inline request")
     }
+    guard let end else { return nil }
     var text = input.extracting(consumed..<end).array
     if text.last == UInt8(ascii: "\r") { text.removeLast() }
     consumed = end + 1

@@ -34,6 +34,24 @@ import Testing
     }
   }
 
+  @Test(arguments: ["\n", " \r\n", "*0\r\n"])
+  func parsingPausesWhenItsStepsAreUsedUp(_ emptyRequest: String) throws {
+    let text = String(repeating: emptyRequest, count: 1000) + "*1000\r\n"
+    let bytes = Array((text + String(repeating: "$1\r\na\r\n", count: 1000)).utf8)
+    var (parser, consumed, request) = (RequestParser(), 0, [[UInt8]]?.none)
+    while request == nil {
+      var steps = 10
+      let start = consumed
+      request = try parser.next(in: bytes.rawSpan, consumed: &consumed, steps: &steps)
+      try #require((1...50).contains(consumed - start))
+    }
+    #expect(request == Array(repeating: Array("a".utf8), count: 1000))
+  }
+
+  @Test func longInlineCommandIsRejectedEvenIfItArrivesAtOnce() {
+    #expect(parseError(String(repeating: "a ", count: 40_000) + "\n") == "too big inline request")
+  }
+
   @Test(arguments: [Int.max, 1, 2, 3, 7])
   func parsingIsIndependentOfChunkSize(_ size: Int) throws {
     let text =

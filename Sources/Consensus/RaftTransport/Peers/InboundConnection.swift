@@ -5,6 +5,7 @@ import RaftNode
 /// An accepted peer connection and the identity of its sender. Confined to the event loop.
 final class InboundConnection {
   let channel: any Channel
+  let pacer: ReadPacer?
   /// The peer's latest valid handshake, or nil before the first.
   var hello: Hello?
   /// When a partial frame was last reported to the node.
@@ -13,7 +14,9 @@ final class InboundConnection {
   /// interval, because the node treats these reports as heartbeats.
   private static let reportInterval = TimeAmount.milliseconds(20)
 
-  init(_ channel: any Channel) { self.channel = channel }
+  init(_ channel: any Channel, _ pacer: ReadPacer?) {
+    (self.channel, self.pacer) = (channel, pacer)
+  }
 
   var incarnation: UID? { hello?.identity.incarnation }
 

@@ -5,7 +5,7 @@ import NIOCore
 ///
 /// One non-member connection at a time, the active connection, may receive a large frame. Any other
 /// non-member connection that starts a large frame is paused until its turn, in FIFO order.
-/// Together they buffer at most one frame, plus one socket read per connection. The active
+/// Together they buffer at most one frame, plus two socket reads per connection. The active
 /// connection is closed if it stalls while others are waiting.
 ///
 /// A connection never stays paused after it leaves the queue. All state is confined to the event

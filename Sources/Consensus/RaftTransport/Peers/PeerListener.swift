@@ -15,6 +15,7 @@ package import RaftRuntime
 /// - A peer that violates the protocol is sent the reason and disconnected.
 /// - A member's connection is never closed to make room for a non-member's connection.
 /// - `LargeFrameLimiter` bounds the memory that connections from non-members use.
+/// - A `ReadPacer` bounds the time for which a connection holds the event loop. Members go first.
 /// - All state is confined to the event loop.
 package final class PeerListener: @unchecked Sendable {
   private static let backlog: Int32 = 64
@@ -22,6 +23,7 @@ package final class PeerListener: @unchecked Sendable {
   private let logger: Logger
   private weak var delegate: (any PeerDelegate)?
   private let tls: ServerTLS?
+  private let turns: TurnScheduler?
   private let connectionsMax: Int
   /// The open connections, oldest first.
   private var connections: [InboundConnection] = []
@@ -33,12 +35,13 @@ package final class PeerListener: @unchecked Sendable {
 
   /// Creates a listener that keeps at most `connectionsMax` connections open.
   package init(
-    logger: Logger, delegate: any PeerDelegate, tls: ServerTLS? = nil,
+    logger: Logger, delegate: any PeerDelegate, tls: ServerTLS? = nil, turns: TurnScheduler? = nil,
     connectionsMax: Int = DescriptorBudget.current.peers
   ) {
     self.logger = logger
     self.delegate = delegate
     self.tls = tls
+    self.turns = turns
     self.connectionsMax = connectionsMax
   }
 
@@ -57,10 +60,6 @@ package final class PeerListener: @unchecked Sendable {
       }
       .childChannelOption(.tcpOption(.tcp_nodelay), value: 1)
       .childChannelOption(.socketOption(.so_keepalive), value: 1)
-      .childChannelOption(
-        .recvAllocator,
-        value: AdaptiveRecvByteBufferAllocator(minimum: 1024, initial: 2048, maximum: 1 << 20)
-      )
       .childChannelOption(TCPKeepalive.userTimeout, value: TCPKeepalive.userTimeoutValue)
       .childChannelOption(TCPKeepalive.idle, value: TCPKeepalive.probeSeconds)
       .childChannelOption(TCPKeepalive.interval, value: TCPKeepalive.probeSeconds)
@@ -78,9 +77,10 @@ package final class PeerListener: @unchecked Sendable {
   ///   members.
   package func accept(_ channel: any Channel) throws {
     guard let delegate, ensureCapacity() else { throw FrameError(reason: "too many connections") }
-    let connection = InboundConnection(channel)
+    let connection = InboundConnection(channel, turns.map { ReadPacer($0, queue: .otherPeers) })
     connections.append(connection)
     channel.closeFuture.assumeIsolated().whenComplete { [self] _ in remove(connection) }
+    if let pacer = connection.pacer { try channel.pipeline.syncOperations.addHandler(pacer) }
     try tls?.addServerHandler(channel, for: .peer)
     let decoder = FrameDecoder(isHandshakeComplete: { connection.hello != nil }) { [weak self] in
       self?.receivedPartialFrame(on: connection)
@@ -119,6 +119,14 @@ package final class PeerListener: @unchecked Sendable {
 
   fileprivate func receivedFrame(on connection: InboundConnection) {
     largeFrames.remove(connection)
+  }
+
+  /// Call this after each frame, because a peer can become a member after its handshake.
+  fileprivate func promoteIfMember(_ connection: InboundConnection) {
+    guard let pacer = connection.pacer, pacer.queue != .members, isMember(connection) else {
+      return
+    }
+    pacer.promote(connection.channel)
   }
 
   /// Enforces `connectionsPerPeerMax` for the peer that has just identified itself on `connection`,
@@ -189,6 +197,7 @@ private final class PeerHandler: ChannelInboundHandler {
       case .rejection(let reason):
         throw FormatError(.inconsistent, "unexpected rejection on an inbound connection: \(reason)")
       }
+      listener.promoteIfMember(connection)
     } catch {
       reject(error.message, context)
     }

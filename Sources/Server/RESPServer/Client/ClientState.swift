@@ -23,6 +23,9 @@ struct ClientState: ~Copyable {
   var watches = WatchList()
   var replyMode = ReplyMode.all
 
+  /// A command is validated in one turn of the event loop, which this limit keeps short.
+  private static let argumentsMax = 1 << 16
+
   var isAuthenticated: Bool { user != nil }
   var mayAdminister: Bool { user == .admin || options.adminPassword == nil }
 
@@ -71,6 +74,11 @@ struct ClientState: ~Copyable {
   /// Validates and classifies a request without executing it.
   func classify(_ arguments: [[UInt8]]) -> RequestKind {
     do throws(CommandError) {
+      guard arguments.count <= Self.argumentsMax else {
+        throw CommandError(
+          "ERR the command has \(arguments.count) arguments (limit \(Self.argumentsMax)); split it "
+            + "into several commands")
+      }
       if !subscriptions.isEmpty { try subscriptions.checkIsAllowed(arguments[0]) }
       guard let keyCommand = KeyCommand.named(arguments[0]) else {
         let name = arguments[0].lowercasedString
@@ -108,6 +116,12 @@ struct ClientState: ~Copyable {
       throw CommandError(
         "ERR too many arguments for '\(command.rawValue)' command "
           + "(limit \(ServerCommand.argumentsMax))")
+    }
+    let bytes = arguments.reduce(0) { $0 + $1.count }
+    guard bytes <= command.argumentBytesMax else {
+      throw CommandError(
+        "ERR the arguments of '\(command.rawValue)' take \(bytes) bytes "
+          + "(limit \(command.argumentBytesMax)); use shorter or fewer arguments")
     }
     guard isAuthenticated || command.isAllowedBeforeAuth else { throw .notAuthenticated }
     if transaction == nil || command.isTransactionControl { return .server(command) }

@@ -14,6 +14,8 @@ struct QueuedTransaction {
   private(set) var isWrite = false
   private(set) var memoryBytes = 0
   private(set) var argumentCount = 0
+  /// Computed as the commands arrive, because that can take too long for one turn.
+  private(set) var deliveryBytes = 0
   /// Whether a command was rejected at queue time, which makes `EXEC` fail with `EXECABORT`.
   private(set) var isAborted = false
 
@@ -27,6 +29,7 @@ struct QueuedTransaction {
     if let reply { precomputedReplies.append((count, reply)) } else { commands.append(command) }
     memoryBytes += command.memoryBytes
     argumentCount += command.count
+    if isWrite { deliveryBytes += RequestBatch.deliveryBytes(of: command) }
     if isWrite { self.isWrite = true }
   }
 

@@ -13,6 +13,10 @@ enum ServerCommand: String, CaseIterable {
   /// the node's event loop, where a long argument list would delay Raft messages.
   static let argumentsMax = 1024
 
+  /// The maximum total size of the arguments, which are matched as patterns or quoted in errors.
+  /// The commands that take keys or values are limited only by the size of a request.
+  var argumentBytesMax: Int { [.ping, .echo, .watch, .command].contains(self) ? .max : 16 << 10 }
+
   var signature: CommandSignature { Self.signatures[self]! }
 
   var isAllowedBeforeAuth: Bool { [.hello, .auth, .reset, .quit].contains(self) }

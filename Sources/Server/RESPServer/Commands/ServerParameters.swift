@@ -25,7 +25,9 @@ struct ServerParameters {
     if subcommand.matchesKeyword("HELP") { return .help(.config, ["get"]) }
     guard subcommand.matchesKeyword("GET") else { throw .unknown(subcommand, of: .config) }
     guard !arguments.isAtEnd else { throw .arity("config|get") }
-    let patterns = arguments.rest.map { Array($0.lowercasedString.utf8) }
+    let patterns = arguments.rest.map {
+      Array(String(decoding: $0, as: UTF8.self).lowercased().utf8)
+    }
     return .map(
       values.filter { entry in patterns.contains { Array(entry.name.utf8).matches(glob: $0) } }
         .map { .init(.bulk($0.name), .bulk($0.value)) })

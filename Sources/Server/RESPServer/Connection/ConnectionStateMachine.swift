@@ -2,6 +2,7 @@ import LogFormat
 import NIOCore
 import RESPCodec
 import RESPKeyspace
+import RaftTransport
 
 /// The protocol logic of one client connection, without I/O.
 ///
@@ -40,8 +41,6 @@ struct ConnectionStateMachine: ~Copyable {
     case loadPart(StreamedReply)
     /// Execute a server request asynchronously.
     case serverRequest(ServerRequest, Ticket)
-    /// Execute the subcommand and pass its reply to `enqueue` before calling `next` again.
-    case clientSubcommand(ClientSubcommand)
     /// Yield the event loop, then begin a new turn.
     case yield
     /// Wait for more input, an operation result, or the channel to become writable.
@@ -107,6 +106,8 @@ struct ConnectionStateMachine: ~Copyable {
   private static let bytesPerTurnMax = 1 << 20
   /// The number of requests or batches to dispatch before yielding the event loop.
   private static let dispatchesPerTurnMax = 256
+  /// The parser's work for one dispatch, which is enough for a full batch.
+  private static let parserStepsMax = 1 << 15
 
   init(_ client: consuming ClientState, _ encoder: ReplyEncoder) {
     self.client = client
@@ -233,7 +234,7 @@ struct ConnectionStateMachine: ~Copyable {
   mutating func beginTurn() { (dispatchCount, sentBytes, needsInput) = (0, 0, false) }
 
   /// Returns the next action, given whether the channel can accept more replies.
-  mutating func next(isWritable: Bool) -> Action {
+  mutating func next(isWritable: Bool, _ turns: TurnScheduler) -> Action {
     while true {
       let canSend = isWritable && sentBytes < Self.bytesPerTurnMax
       if canSend, let chunk = outbox.nextChunk(allowPartial: false, encoder) { return send(chunk) }
@@ -244,6 +245,10 @@ struct ConnectionStateMachine: ~Copyable {
       let canAcceptReply = canSend && outbox.isBacklogEmpty
       if canAcceptReply, !needsInput, dispatchCount < Self.dispatchesPerTurnMax, case .idle = state
       {
+        guard dispatchCount == 0 || !turns.isTurnOver else {
+          dispatchCount = Self.dispatchesPerTurnMax
+          continue
+        }
         dispatchCount += 1
         if let action = dispatchNext() { return action }
         continue
@@ -283,8 +288,8 @@ struct ConnectionStateMachine: ~Copyable {
     case nil: break
     }
     if let batch = postponed.take() { return startBatch(batch) }
-    var (batch, hasScan) = (RequestBatch(), false)
-    while let item = inbox.next() {
+    var (batch, hasScan, steps) = (RequestBatch(), false, Self.parserStepsMax)
+    while let item = inbox.next(steps: &steps) {
       if case .request(let arguments) = item {
         let kind = client.classify(arguments)
         // A scan never shares a batch with a write, which would tie it to the state machine lane.
@@ -309,9 +314,9 @@ struct ConnectionStateMachine: ~Copyable {
       inbox.putBack(item)
       break
     }
-    needsInput = batch.isEmpty
+    needsInput = batch.isEmpty && steps > 0
     requestCount += UInt64(batch.requests.count)
-    return needsInput ? nil : startBatch(batch)
+    return batch.isEmpty ? nil : startBatch(batch)
   }
 
   private mutating func startBatch(_ batch: RequestBatch, _ transaction: QueuedTransaction? = nil)
@@ -342,10 +347,6 @@ struct ConnectionStateMachine: ~Copyable {
       batch.add(transaction)
       return startBatch(batch, transaction)
     case .watch: return .watch(beginOperation(bytes: 0))
-    case .serverRequest(.clients(let subcommand)):
-      // The subcommand may visit every connection, so it ends the turn.
-      dispatchCount = Self.dispatchesPerTurnMax
-      return .clientSubcommand(subcommand)
     case .serverRequest(let request): return .serverRequest(request, beginOperation(bytes: 0))
     case .close(let finalReply):
       if let finalReply { enqueue(finalReply) }

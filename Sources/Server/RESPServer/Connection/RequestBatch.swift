@@ -41,7 +41,7 @@ struct RequestBatch {
 
   /// Returns the memory that a command's deliveries to a consumer group can add to the keyspace. The
   /// value also stands for their work, so other slow commands have one too.
-  private static func deliveryBytes(of arguments: [[UInt8]]) -> Int {
+  static func deliveryBytes(of arguments: [[UInt8]]) -> Int {
     let position = SessionRequest.matches(arguments) ? 4 : 0
     // Avoid parsing other commands. XREADGROUP, XAUTOCLAIM and XRETENTION all have ten letters.
     guard position < arguments.count, arguments[position].count == 10,
@@ -78,7 +78,7 @@ struct RequestBatch {
   mutating func add(_ transaction: QueuedTransaction) {
     memoryBytes += transaction.memoryBytes
     argumentCount += transaction.argumentCount
-    deliveryBytes += transaction.commands.reduce(0) { $0 + Self.deliveryBytes(of: $1) }
+    deliveryBytes += transaction.deliveryBytes
     requests.append(.exec(transaction.commands, transaction.options))
     if transaction.isWrite { isWrite = true }
   }

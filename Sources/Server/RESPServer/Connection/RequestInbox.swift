@@ -43,8 +43,8 @@ struct RequestInbox {
     input.writeBuffer(&bytes)
   }
 
-  /// Returns the next request or protocol error, or `nil` if more input is needed.
-  mutating func next() -> Item? {
+  /// Returns the next request or protocol error, or `nil` if more input or `steps` are needed.
+  mutating func next(steps: inout Int) -> Item? {
     if let item = pendingItem.take() { return item }
     guard input.readableBytes > 0 else { return nil }
     var consumed = 0
@@ -55,13 +55,14 @@ struct RequestInbox {
     }
     let input = input
     do throws(ProtocolError) {
-      return try parser.next(in: input.readableBytesSpan, consumed: &consumed).map(Item.request)
+      return try parser.next(in: input.readableBytesSpan, consumed: &consumed, steps: &steps).map(
+        Item.request)
     } catch {
       return .protocolError(error)
     }
   }
 
-  /// Puts back an item that cannot be processed yet. The following call to `next()` returns it.
+  /// Puts back an item that cannot be processed yet. The following call to `next` returns it.
   mutating func putBack(_ item: Item) { pendingItem = item }
 
   mutating func clear() { self = RequestInbox() }

@@ -1,3 +1,4 @@
+import LogBuffers
 import LogFormat
 import Logging
 import NIOCore
@@ -32,7 +33,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var connection: ConnectionStateMachine
   private var blockedState = BlockedState.none
   private var isProcessing = false
-  /// Whether the handler has yielded the event loop and is scheduled to resume.
+  /// Whether the handler is waiting for a turn on the event loop.
   private var isYielding = false
   /// Whether the client has half-closed the connection.
   private var isInputClosed = false
@@ -186,7 +187,21 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// Executes the state machine's actions until it has to wait or yield the event loop.
   private func process() {
     // A reentrant call can return early, because the outer call's loop picks up the new work.
-    guard !isProcessing, !isYielding else { return }
+    guard !isProcessing else { return }
+    if !isYielding, service.turns.runNow({ takeTurn() }) { return }
+    waitForTurn()
+    updateMemoryUsage()
+  }
+
+  private func waitForTurn() {
+    guard !exchange(&isYielding, with: true) else { return }
+    service.turns.enqueue(in: .clients) { [self] in
+      isYielding = false
+      takeTurn()
+    }
+  }
+
+  private func takeTurn() {
     isProcessing = true
     connection.beginTurn()
     while executeNextAction() {}
@@ -201,7 +216,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   /// Executes one action. Returns `false` if processing must stop for now.
   private func executeNextAction() -> Bool {
-    switch connection.next(isWritable: isWritable) {
+    switch connection.next(isWritable: isWritable, service.turns) {
     case .send(let chunk): send(chunk)
     case .execute(let batch, let transaction, let ticket):
       let work = batch.isWrite ? ClientOperation.Work.admit(batch) : .read(batch)
@@ -217,14 +232,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     case .watch(let ticket): ClientOperation(.watch, for: self, ticket, nil, service).start()
     case .loadPart(let reply): loadPartIfWanted(of: reply)
     case .serverRequest(let request, let ticket): startServerRequest(request, ticket)
-    case .clientSubcommand(let subcommand):
-      connection.enqueue(service.execute(subcommand, from: self))
     case .yield:
-      isYielding = true
-      service.host.execute { [self] in
-        isYielding = false
-        process()
-      }
+      waitForTurn()
       return false
     case .wait: return false
     case .close:
@@ -323,25 +332,31 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
         return disconnect("other clients' unread replies leave no memory for this reply")
       }
       context.eventLoop.scheduleTask(in: .milliseconds(20)) { [self] in
-        loadPart(of: reply, waitingSince: start)
+        service.turns.enqueue(in: .clients) { [self] in loadPart(of: reply, waitingSince: start) }
       }
       return
     }
     (chargedBytes, reservedPartBytes) = (chargedBytes + bytes, bytes)
-    reply.loadPart(using: service.keyspaceServices.loader) { [self] result in
-      reservedPartBytes = 0
-      switch result {
-      case .success(let part): connection.addPart(.large(part), isLast: reply.isComplete)
-      case .failure(let error) where !reply.hasStarted:
-        let text =
-          "IOERR cannot read stream \(reply.partDescription): \(error.message). Any writes were applied"
-        connection.addPart(.small(.error(text), .resp2), isLast: true)
-      // The protocol has no way to end a reply early.
-      case .failure(let error):
-        return disconnect("cannot read stream \(reply.partDescription): \(error.message)")
-      }
-      process()
+    reply.loadPart(using: service.keyspaceServices.loader) { [self] bodies in
+      // One disk read can complete the loads of all clients.
+      if service.turns.runNow({ addPart(of: reply, bodies) }) { return }
+      service.turns.enqueue(in: .clients) { [self] in addPart(of: reply, bodies) }
     }
+  }
+
+  private func addPart(of reply: StreamedReply, _ bodies: Result<[Bytes], ReplicatedLogError>) {
+    reservedPartBytes = 0
+    switch bodies.flatMap(reply.encodePart) {
+    case .success(let part): connection.addPart(.large(part), isLast: reply.isComplete)
+    case .failure(let error) where !reply.hasStarted:
+      let text =
+        "IOERR cannot read stream \(reply.partDescription): \(error.message). Any writes were applied"
+      connection.addPart(.small(.error(text), .resp2), isLast: true)
+    // The protocol has no way to end a reply early.
+    case .failure(let error):
+      return disconnect("cannot read stream \(reply.partDescription): \(error.message)")
+    }
+    process()
   }
 
   // MARK: Blocking commands
@@ -353,11 +368,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
         finish(ticket, $0)
       }
     }
-    let (service, writeIndex) = (service, lastWriteIndex)
-    let task = Task {
-      let reply = await service.execute(request, lastWriteIndex: writeIndex)
-      service.host.execute { [self] in finish(ticket, reply) }
+    if case .clients(let subcommand) = request {
+      return service.execute(subcommand, from: self, ticket)
     }
+    let task = finishInTask(ticket, service.prepare(request, lastWriteIndex: lastWriteIndex))
     // `WAIT` can block indefinitely, so keep its task in order to cancel it when the connection
     // closes. Other server requests are not canceled and run to completion.
     guard case .waitForReplicas = request else { return }
@@ -372,6 +386,17 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     case .none: break
     case .replication(let task): task.cancel()
     case .poll(let poll): poll.end(with: .nullArray)
+    }
+  }
+
+  /// Computes and encodes a reply off the event loop.
+  @discardableResult
+  func finishInTask(
+    _ ticket: ConnectionStateMachine.Ticket, _ makeReply: @escaping @Sendable () async -> Reply
+  ) -> Task<Void, Never> {
+    Task {
+      let reply = OutboundReply(await makeReply(), ticket.version)
+      service.host.execute { [self] in finish(ticket, ClientOperation.Output(replies: [reply])) }
     }
   }
 

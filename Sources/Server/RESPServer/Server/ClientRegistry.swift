@@ -31,6 +31,7 @@ final class ClientRegistry: @unchecked Sendable {
   var count: Int { handlers.count }
   /// The number of connections accepted since startup.
   var acceptedCount: UInt64 { lastID }
+  var ids: [UInt64] { handlers.keys.sorted() }
   var all: [ClientHandler] { handlers.values.sorted { $0.id < $1.id } }
 
   /// The memory of all clients' requests and replies.

@@ -5,6 +5,7 @@ import RESPCodec
 import RESPKeyspace
 import Raft
 package import RaftLog
+package import RaftTransport
 
 /// The state and operations shared by all Redis connections of a node.
 ///
@@ -17,6 +18,7 @@ package import RaftLog
 package final class ClientService: Sendable {
   let log: ReplicatedStateMachine<KeyspaceMachine>
   let host: any NodeHost
+  let turns: TurnScheduler
   let options: ServerOptions
   let logger: Logger
   let clients: ClientRegistry
@@ -30,10 +32,12 @@ package final class ClientService: Sendable {
   private let runID = String((0..<40).map { _ in "0123456789abcdef".randomElement()! })
 
   /// Creates the service. Unless `services` is given, it also starts the node's `KeyspaceServices`.
+  /// Pass the host's `turns` if it has other ports.
   package init(
     _ log: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost, _ options: ServerOptions,
-    logger: Logger, services: KeyspaceServices? = nil
+    logger: Logger, services: KeyspaceServices? = nil, turns: TurnScheduler? = nil
   ) {
+    self.turns = turns ?? TurnScheduler(on: host)
     keyspaceServices = services ?? KeyspaceServices(log, on: host)
     var options = options
     options.maxmemory = log.configuration.options.stateBytesMax
@@ -62,19 +66,28 @@ package final class ClientService: Sendable {
 
   // MARK: Server requests
 
-  func execute(_ request: ServerRequest, lastWriteIndex: LogIndex) async -> Reply {
+  /// Returns the work of a request that runs in a task. Call this on the event loop.
+  func prepare(_ request: ServerRequest, lastWriteIndex: LogIndex) -> @Sendable () async -> Reply {
+    // The task will ask the event loop for the node's status.
+    turns.charge(.microseconds(100))
     switch request {
-    case .raft(let command): await command.execute(on: log, usage: options.keyspaceUsage)
-    case .info(let sections): await .text(report().formatSections(sections))
+    case .raft(let command):
+      return { [self] in await command.execute(on: log, usage: options.keyspaceUsage) }
+    case .info(let sections):
+      let statistics = ServerReport.Clients(clients, at: host.now)
+      return { [self] in await .text(report(statistics).formatSections(sections)) }
     case .waitForReplicas(let count, let timeout):
-      await .integer(
-        waitForReplicas(of: lastWriteIndex, atLeast: count, timeoutMilliseconds: timeout))
+      return { [self] in
+        await .integer(
+          waitForReplicas(of: lastWriteIndex, atLeast: count, timeoutMilliseconds: timeout))
+      }
     case .clients, .sentinel: preconditionFailure("the request must run on the event loop")
     }
   }
 
-  private func report() async -> ServerReport {
+  private func report(_ statistics: ServerReport.Clients) async -> ServerReport {
     var report = ServerReport(options: options, runID: runID, uptime: host.now - startedAt)
+    report.clients = statistics
     report.timeMilliseconds = host.wallClockMilliseconds
     report.process = options.processStatistics?()
     report.clusterMaxmemory = log.stateBytesMax
@@ -83,12 +96,6 @@ package final class ClientService: Sendable {
       log.readImmediately { reply.complete($0.map(ServerReport.Keyspace.init)) }
     }
     report.keyspace = keyspace ?? report.keyspace
-    report.clients = await withCheckedContinuation { continuation in
-      let isScheduled = host.execute { [self] in
-        continuation.resume(returning: ServerReport.Clients(clients, at: host.now))
-      }
-      if !isScheduled { continuation.resume(returning: ServerReport.Clients()) }
-    }
     return report
   }
 
@@ -118,29 +125,6 @@ package final class ClientService: Sendable {
       }
       try? await Task.sleep(for: min(interval, deadline.map { $0 - host.now } ?? interval))
       interval = min(interval * 5 / 4, .seconds(1))
-    }
-  }
-
-  /// Executes a `CLIENT` subcommand that needs the open connections. Call this on the event loop.
-  func execute(_ subcommand: ClientSubcommand, from caller: ClientHandler) -> Reply {
-    switch subcommand {
-    case .info: return .text(caller.infoLine + "\n")
-    case .list(let ids):
-      let selected = clients.all.filter { ids?.contains($0.id) ?? true }
-      return .text(selected.map { $0.infoLine + "\n" }.joined())
-    case .kill(let filter, let isOldForm):
-      let matches = clients.all.filter { handler in
-        (filter.id ?? handler.id) == handler.id
-          && (filter.address ?? handler.address) == handler.address
-          && (filter.localAddress ?? handler.localAddress) == handler.localAddress
-          && !(filter.skipsCaller && handler === caller)
-      }
-      for handler in matches where handler !== caller { handler.disconnect() }
-      if matches.contains(where: { $0 === caller }) { caller.closeAfterReplies() }
-      if isOldForm { return matches.isEmpty ? .error("ERR No such client") : .ok }
-      return .integer(Int64(matches.count))
-    case .unblock(let id, let withError):
-      return .integer(clients[id]?.unblock(withError: withError) == true ? 1 : 0)
     }
   }
 }

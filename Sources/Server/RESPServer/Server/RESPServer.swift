@@ -43,7 +43,8 @@ package final class RESPServer: Service, @unchecked Sendable {
     logger: Logger, services: KeyspaceServices? = nil
   ) {
     self.host = host
-    service = ClientService(log, on: host, options, logger: logger, services: services)
+    service = ClientService(
+      log, on: host, options, logger: logger, services: services, turns: host.turns)
   }
 
   /// Starts listening, once the address is available. Clients can connect before the node has
@@ -133,11 +134,6 @@ package final class RESPServer: Service, @unchecked Sendable {
       .childChannelOption(.socketOption(.so_keepalive), value: 1)
       .childChannelOption(TCPKeepalive.idle, value: ClientHandler.keepaliveIdleSeconds)
       .childChannelOption(.allowRemoteHalfClosure, value: true)
-      .childChannelOption(.maxMessagesPerRead, value: 16)
-      .childChannelOption(
-        .recvAllocator,
-        value: AdaptiveRecvByteBufferAllocator(minimum: 1024, initial: 4096, maximum: 256 << 10)
-      )
       .childChannelOption(
         .writeBufferWaterMark, value: ClientHandler.writeBufferWaterMark(service.options)
       )
@@ -151,6 +147,7 @@ package final class RESPServer: Service, @unchecked Sendable {
     // close the connection without one.
     guard service.clients.count - DescriptorBudget.rejectedClients < service.options.clientsMax
     else { throw ChannelError.ioOnClosedChannel }
+    try channel.pipeline.syncOperations.addHandler(ReadPacer(service.turns, queue: .clients))
     try host.tls?.addServerHandler(channel, for: .client)
     try channel.pipeline.syncOperations.addHandler(service.makeHandler())
   }

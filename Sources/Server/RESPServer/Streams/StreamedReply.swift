@@ -45,7 +45,7 @@ final class StreamedReply: @unchecked Sendable {
   /// Selects the records of the next part, unless that has been done, and returns its approximate
   /// size.
   func preparePart() -> Int {
-    while !lists.isEmpty, !isPartFull {
+    while !lists.isEmpty, !isPartFull, lists[0].offset <= frameOffset + Self.partBytes {
       let offset = lists[0].offset
       var list = lists.removeFirst().records
       if !list.importedBodies.isEmpty { importedBodies = list.importedBodies }
@@ -72,17 +72,13 @@ final class StreamedReply: @unchecked Sendable {
     partBodyBytes >= Self.partBytes || part.count >= Self.partRecordsMax
   }
 
-  /// Loads and encodes the prepared part. `completion` may run before this method returns.
-  func loadPart(
-    using loader: RecordLoader, _ completion: @escaping (Result<Bytes, ReplicatedLogError>) -> Void
-  ) {
-    loader.load(part.compactMap(\.record.location), importedBodies: importedBodies) {
-      [self] result in
-      completion(result.flatMap(encodePart))
-    }
+  /// Loads the bodies of the prepared part. `completion` may run before this method returns.
+  func loadPart(using loader: RecordLoader, _ completion: @escaping RecordLoader.Completion) {
+    loader.load(part.compactMap(\.record.location), importedBodies: importedBodies, completion)
   }
 
-  private func encodePart(bodies: [Bytes]) -> Result<Bytes, ReplicatedLogError> {
+  /// Encodes the prepared part, given the result of `loadPart`.
+  func encodePart(bodies: [Bytes]) -> Result<Bytes, ReplicatedLogError> {
     var writer = ByteWriter(capacity: preparePart())
     let records = exchange(&part, with: [])
     partBodyBytes = 0
@@ -107,7 +103,9 @@ final class StreamedReply: @unchecked Sendable {
       }
       nextBody += 1
     }
-    if lists.isEmpty { writeFrame(upTo: frame.count, to: &writer) }
+    // The other replies of a transaction can make the frame much longer than a part.
+    let end = min(lists.first?.offset ?? frame.count, frameOffset + Self.partBytes)
+    if end > frameOffset { writeFrame(upTo: end, to: &writer) }
     hasStarted = true
     return .success(writer.finish())
   }

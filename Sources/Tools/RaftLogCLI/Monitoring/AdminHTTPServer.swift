@@ -22,15 +22,17 @@ package struct AdminResponse: Sendable {
 
 /// A read-only HTTP server for metrics, health checks and the status page.
 ///
-/// Idle or slow clients cannot keep a health check out. A client has 5 seconds to send its first
-/// request and 60 seconds for each later one, however many bytes it sends meanwhile. At the
-/// connection limit, a new connection replaces the one that has been idle the longest.
+/// Other clients cannot keep a health check out. A client has 5 seconds to send its first request
+/// and 60 seconds for each later one, however many bytes it sends meanwhile. A connection handles
+/// one request at a time, and the next only after the socket has taken the response.
 package final class AdminHTTPServer: Sendable {
   package typealias Responder = @Sendable (_ path: String) async -> AdminResponse?
 
   private let host: TCPHost
-  private let responder: Responder
-  private let connectionLimiter = ConnectionLimiter()
+  private let responses: SharedResponses
+  private let limiter = ConnectionLimiter()
+
+  private static let headerBytesMax = 64 << 10
 
   /// Creates a server that is not yet listening.
   ///
@@ -39,14 +41,13 @@ package final class AdminHTTPServer: Sendable {
   ///   - responder: Returns the response for a path, or `nil` for 404 Not Found.
   package init(on host: TCPHost, _ responder: @escaping Responder) {
     self.host = host
-    self.responder = responder
+    responses = SharedResponses(responder, on: host.loop)
   }
 
   /// Starts listening and returns the bound port.
   ///
   /// - Throws: `NodeError` if the address cannot be bound.
   package func bind(_ address: String, port: Int) async throws -> Int {
-    let (responder, limiter) = (responder, connectionLimiter)
     do {
       let channel = try await host.bind(host: address, port: port) { [loop = host.loop] in
         ServerBootstrap(group: loop, childGroup: loop)
@@ -58,15 +59,7 @@ package final class AdminHTTPServer: Sendable {
             }
           }
           .childChannelInitializer { channel in
-            channel.eventLoop.makeCompletedFuture {
-              limiter.admit(channel)
-              let pipeline = channel.pipeline.syncOperations
-              // Backpressure pauses reads from a client that does not read its responses. The
-              // request timeout then closes the connection.
-              try pipeline.addHandler(BackPressureHandler())
-              try pipeline.configureHTTPServerPipeline()
-              try pipeline.addHandler(AdminRequestHandler(responder, limiter))
-            }
+            channel.eventLoop.makeCompletedFuture { try self.configurePipeline(channel) }
           }
       }
       return channel.localAddress?.port ?? port
@@ -80,24 +73,67 @@ package final class AdminHTTPServer: Sendable {
           + "\(SocketError.reason(of: error)); check whether another process uses the address")
     }
   }
+
+  private func configurePipeline(_ channel: any Channel) throws {
+    limiter.admit(channel)
+    var limits = NIOHTTPDecoderLimitConfiguration()
+    limits.maxHeaderListSize = Self.headerBytesMax
+    // The decoder also buffers input that it does not count as headers, such as white space.
+    let decoder = ByteToMessageHandler(
+      HTTPRequestDecoder(limitConfiguration: limits), maximumBufferSize: Self.headerBytesMax)
+    try channel.pipeline.syncOperations.addHandlers(
+      ReadPacer(host.turns, queue: .http), HTTPResponseEncoder(), decoder,
+      HTTPServerPipelineHandler(), HTTPServerProtocolErrorHandler(),
+      AdminRequestHandler(responses, host.turns))
+  }
 }
 
 /// Limits HTTP connections so that they cannot exhaust the file descriptors that the log needs.
+/// At the limit, a new connection replaces the oldest one of the host that has the most.
 /// Accessed only on the event loop.
 private final class ConnectionLimiter: @unchecked Sendable {
   private let connectionsMax = DescriptorBudget.current.http
-  /// The open connections, starting with the one that has been idle the longest.
-  private var channels: [any Channel] = []
+  /// The open connections, oldest first.
+  private var connections: [(channel: any Channel, host: String?)] = []
 
   func admit(_ channel: any Channel) {
-    if channels.count >= connectionsMax { channels.removeFirst().close(promise: nil) }
-    channels.append(channel)
-    channel.closeFuture.whenComplete { [self] _ in channels.removeAll { $0 === channel } }
+    let counts = Dictionary(connections.map { ($0.host, 1) }, uniquingKeysWith: +)
+    let most = counts.values.max()
+    if connections.count >= connectionsMax,
+      let i = connections.firstIndex(where: { counts[$0.host] == most })
+    {
+      connections.remove(at: i).channel.close(promise: nil)
+    }
+    connections.append((channel, channel.remoteAddress?.ipAddress))
+    channel.closeFuture.whenComplete { [self] _ in connections.removeAll { $0.channel === channel }
+    }
+  }
+}
+
+/// Computes one response at a time for each path, so that a flood of requests occupies one thread.
+/// The requests that arrive in the meantime share the next response, which is therefore never older
+/// than a request. Accessed only on the event loop.
+private final class SharedResponses: @unchecked Sendable {
+  private let responder: AdminHTTPServer.Responder
+  private let loop: any EventLoop
+  private var current: [String: EventLoopFuture<AdminResponse>] = [:]
+  private var next: [String: EventLoopFuture<AdminResponse>] = [:]
+
+  init(_ responder: @escaping AdminHTTPServer.Responder, on loop: any EventLoop) {
+    (self.responder, self.loop) = (responder, loop)
   }
 
-  func recordRequest(on channel: any Channel) {
-    guard let i = channels.firstIndex(where: { $0 === channel }) else { return }
-    channels.append(channels.remove(at: i))
+  func response(for path: String) -> EventLoopFuture<AdminResponse> {
+    if let running = current[path] {
+      next[path] = next[path] ?? running.flatMap { [self] _ in response(for: path) }
+      return next[path]!
+    }
+    let future = loop.makeFutureWithTask { [responder] in
+      await responder(path) ?? AdminResponse("not found: \(path)\n", status: 404)
+    }
+    current[path] = future
+    future.whenComplete { [self] _ in (current[path], next[path]) = (nil, nil) }
+    return future
   }
 }
 
@@ -106,8 +142,8 @@ private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Senda
   typealias InboundIn = HTTPServerRequestPart
   typealias OutboundOut = HTTPServerResponsePart
 
-  private let responder: AdminHTTPServer.Responder
-  private let limiter: ConnectionLimiter
+  private let responses: SharedResponses
+  private let turns: TurnScheduler
   private var head: HTTPRequestHead?
   /// Closes the connection unless a complete request arrives first.
   private var requestTimer: Scheduled<Void>?
@@ -115,9 +151,8 @@ private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Senda
   private static let firstRequestTimeout = TimeAmount.seconds(5)
   private static let keepAliveTimeout = TimeAmount.seconds(60)
 
-  init(_ responder: @escaping AdminHTTPServer.Responder, _ limiter: ConnectionLimiter) {
-    self.responder = responder
-    self.limiter = limiter
+  init(_ responses: SharedResponses, _ turns: TurnScheduler) {
+    (self.responses, self.turns) = (responses, turns)
   }
 
   func channelActive(context: ChannelHandlerContext) {
@@ -136,7 +171,6 @@ private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Senda
     case .head(let head): self.head = head
     case .body: break
     case .end:
-      limiter.recordRequest(on: context.channel)
       expectRequest(within: Self.keepAliveTimeout, on: context.channel)
       if let head { respond(to: head, context) }
     }
@@ -145,14 +179,15 @@ private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Senda
   func errorCaught(context: ChannelHandlerContext, error: any Error) { context.close(promise: nil) }
 
   private func respond(to head: HTTPRequestHead, _ context: ChannelHandlerContext) {
-    guard head.method == .GET || head.method == .HEAD else {
-      return write(
-        AdminResponse("method not allowed; use GET or HEAD\n", status: 405), to: head, context)
-    }
-    let path = String(head.uri.prefix { $0 != "?" })
-    let (responder, context) = (responder, context.loopBound)
-    context.eventLoop.makeFutureWithTask { await responder(path) }.whenSuccess { [self] response in
-      write(response ?? AdminResponse("not found: \(path)\n", status: 404), to: head, context.value)
+    let refusal = AdminResponse("method not allowed; use GET or HEAD\n", status: 405)
+    let response =
+      head.method == .GET || head.method == .HEAD
+      ? responses.response(for: String(head.uri.prefix { $0 != "?" }))
+      : context.eventLoop.makeSucceededFuture(refusal)
+    response.assumeIsolated().whenSuccess { [self] response in
+      turns.enqueue(in: .http) { [self] in
+        if context.channel.isActive { write(response, to: head, context) }
+      }
     }
   }
 
@@ -168,10 +203,13 @@ private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Senda
       version: head.version, status: HTTPResponseStatus(statusCode: response.status),
       headers: headers)
     context.write(wrapOutboundOut(.head(responseHead)), promise: nil)
-    if head.method != .HEAD {
-      context.write(wrapOutboundOut(.body(.byteBuffer(body))), promise: nil)
-    }
-    let sent = context.writeAndFlush(wrapOutboundOut(.end(nil))).assumeIsolated()
-    if !head.isKeepAlive { sent.whenComplete { _ in context.close(promise: nil) } }
+    // The end of a response releases the next request, so it waits until the body has been sent.
+    // If the client does not read, the request timeout closes the connection.
+    let content = head.method == .HEAD ? ByteBuffer() : body
+    context.writeAndFlush(wrapOutboundOut(.body(.byteBuffer(content)))).assumeIsolated()
+      .whenSuccess { [self] in
+        let sent = context.writeAndFlush(wrapOutboundOut(.end(nil))).assumeIsolated()
+        if !head.isKeepAlive { sent.whenComplete { _ in context.close(promise: nil) } }
+      }
   }
 }

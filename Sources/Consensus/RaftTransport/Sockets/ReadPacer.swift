@@ -1,0 +1,108 @@
+import DequeModule
+package import NIOCore
+
+/// Passes a connection's input to its pipeline in the turns of a `TurnScheduler`, and stops reading
+/// while input waits for a turn.
+///
+/// Add this handler first, so that the turns include TLS. Input that is still waiting when the
+/// connection closes is dropped, but a half-close is delivered after the input.
+package final class ReadPacer: ChannelDuplexHandler {
+  package typealias InboundIn = ByteBuffer
+  package typealias InboundOut = ByteBuffer
+  package typealias OutboundIn = ByteBuffer
+
+  private let turns: TurnScheduler
+  private(set) var queue: TurnScheduler.Queue
+  private var held = Deque<ByteBuffer>()
+  private var isWaiting = false
+  private var isReadPending = false
+  private var isHalfClosePending = false
+
+  /// The limit on `TurnScheduler.heldBytes`, apart from one read per connection.
+  private static let heldBytesMax = 64 << 20
+
+  package init(_ turns: TurnScheduler, queue: TurnScheduler.Queue) {
+    (self.turns, self.queue) = (turns, queue)
+  }
+
+  /// The most input to pass on at once. It is less for connections that anyone can open and that
+  /// process all of their input immediately.
+  private var pieceBytes: Int { queue == .clients || queue == .members ? 64 << 10 : 4 << 10 }
+
+  package func handlerAdded(context: ChannelHandlerContext) {
+    limitReads(of: context.channel, count: 1, bytes: queue == .http ? pieceBytes : 64 << 10)
+  }
+
+  /// Lets the connection of a member read more at a time, and start a turn without waiting.
+  func promote(_ channel: any Channel) {
+    queue = .members
+    limitReads(of: channel, count: 4, bytes: 1 << 20)
+  }
+
+  private func limitReads(of channel: any Channel, count: UInt, bytes: Int) {
+    let allocator = AdaptiveRecvByteBufferAllocator(minimum: 1024, initial: 4096, maximum: bytes)
+    // Setting an option fails only if the channel has closed.
+    try? channel.syncOptions?.setOption(.maxMessagesPerRead, value: count)
+    try? channel.syncOptions?.setOption(.recvAllocator, value: allocator)
+  }
+
+  package func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+    let bytes = unwrapInboundIn(data)
+    turns.heldBytes += bytes.readableBytes
+    held.append(bytes)
+    // SwiftNIO reads a half-closed socket to its end, even if no read was requested. The next
+    // handlers have a memory budget for that input.
+    guard isWaiting, turns.heldBytes > Self.heldBytesMax else { return }
+    while !held.isEmpty { passPiece(context) }
+    context.fireChannelReadComplete()
+  }
+
+  package func channelReadComplete(context: ChannelHandlerContext) {
+    guard !isWaiting else { return }
+    if !turns.runNow(isUrgent: queue == .members, { takeTurn(context) }) { waitForTurn(context) }
+  }
+
+  package func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
+    guard isWaiting, case ChannelEvent.inputClosed? = event as? ChannelEvent else {
+      return context.fireUserInboundEventTriggered(event)
+    }
+    isHalfClosePending = true
+  }
+
+  package func channelInactive(context: ChannelHandlerContext) {
+    while let bytes = held.popFirst() { turns.heldBytes -= bytes.readableBytes }
+    context.fireChannelInactive()
+  }
+
+  package func read(context: ChannelHandlerContext) {
+    if isWaiting { isReadPending = true } else { context.read() }
+  }
+
+  private func waitForTurn(_ context: ChannelHandlerContext) {
+    isWaiting = true
+    turns.enqueue(in: queue) { [self] in if context.channel.isActive { takeTurn(context) } }
+  }
+
+  private func takeTurn(_ context: ChannelHandlerContext) {
+    repeat { passPiece(context) } while !held.isEmpty && !turns.isTurnOver
+    context.fireChannelReadComplete()
+    guard held.isEmpty else { return waitForTurn(context) }
+    isWaiting = false
+    if exchange(&isHalfClosePending, with: false) {
+      context.fireUserInboundEventTriggered(ChannelEvent.inputClosed)
+    }
+    if exchange(&isReadPending, with: false) { context.read() }
+  }
+
+  private func passPiece(_ context: ChannelHandlerContext) {
+    guard var piece = held.popFirst() else { return }
+    if piece.readableBytes > pieceBytes, let first = piece.readSlice(length: pieceBytes) {
+      held.prepend(exchange(&piece, with: first))
+    }
+    turns.heldBytes -= piece.readableBytes
+    // The loop reads from all ready sockets at once. Counting that work limits the number of
+    // sockets that one slice lets read again.
+    if queue != .members { turns.charge(.nanoseconds(piece.readableBytes)) }
+    context.fireChannelRead(wrapInboundOut(piece))
+  }
+}
