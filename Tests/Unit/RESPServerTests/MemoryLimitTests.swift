@@ -122,6 +122,20 @@ import Testing
     #expect(try call("SET a 1", read).hasPrefix(Self.oom + "*1\r\n"))
   }
 
+  /// One delivery uses up the window, so the others wait although the keyspace is over the limit.
+  @Test func concurrentConsumersOfAFullKeyspaceAllGetAReply() throws {
+    _ = try call(
+      (1...100).map { "XADD s \($0) f v" }.joined(separator: "\r\n"), "XGROUP CREATE s g 0")
+    #expect(try fill().hasSuffix(Self.oom))
+    let clients = try (0..<300).map { _ in
+      try send("XREADGROUP GROUP g c COUNT 1 STREAMS s >\r\n", to: 1)
+    }
+    cluster.advance(by: .seconds(2))
+    let results = try clients.map(replies)
+    let served = results.prefix { $0.hasPrefix("*1\r\n") }.count
+    #expect(served > 3 && results[served...].allSatisfy { $0 == Self.oom } && served < 100)
+  }
+
   @Test func retryOfAnExecutedRequestIsNotRejected() throws {
     #expect(try call("RAFT SESSION", "RAFT SESSION 1 1 INCR n") == ":1\r\n:1\r\n")
     _ = try fill()

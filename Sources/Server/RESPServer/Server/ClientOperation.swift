@@ -64,6 +64,8 @@ final class ClientOperation: @unchecked Sendable {
   private let clientBytes: Int
   /// The growth that `WriteAdmission` has reserved, or `nil` unless a write has been admitted.
   private var admittedBytes: Int?
+  /// Whether the keyspace has been read for `WriteAdmission` since the operation began.
+  private var wasChecked = false
   /// The result of the latest attempt, stored for the hop back to the event loop.
   private var attemptResult = AttemptResult.readerRegistered
 
@@ -127,7 +129,7 @@ final class ClientOperation: @unchecked Sendable {
   func start() {
     if client.eviction != nil, failIfEvicted() { return }
     switch work {
-    case .admit(let batch): admit(batch)
+    case .admit(let batch): proceed(with: batch, service.admission.decide(batch))
     case .write(let entry, _):
       guard let wait = spaceWait, wait.proposesDeletions, let deletions = wait.deletions else {
         return service.log.perform(payload: entry) { [self] in handleWriteResult($0) }
@@ -168,8 +170,11 @@ final class ClientOperation: @unchecked Sendable {
     return true
   }
 
-  private func admit(_ batch: RequestBatch) {
-    switch service.admission.decide(batch) {
+  /// Whether the client still waits for the result.
+  var isAwaited: Bool { client.isWaiting(for: ticket) }
+
+  func proceed(with batch: RequestBatch, _ decision: WriteAdmission.Decision) {
+    switch decision {
     case .propose(let count, let reservedBytes):
       admittedBytes = reservedBytes
       var admitted = batch
@@ -179,12 +184,16 @@ final class ClientOperation: @unchecked Sendable {
       }
       work = .write(admitted.encodeEntry(at: service.host.wallClockMilliseconds), count: count)
       start()
-    case .wait: service.admission.wait { [self] in retry() }
+    case .wait: service.admission.wait(with: batch, for: self)
     case .check(let limit, let rejectsDeliveries):
+      // Checks must not repeat forever while other writes move the keyspace across the limit. After
+      // one check, this node is up to date, so its own observation justifies a rejection.
+      let wasFull = wasChecked && service.admission.isSynchronized
+      if wasChecked, !wasFull, hasTimedOut { return fail(with: .unknownMemoryUsage) }
       service.log.attemptRead { [self] result in
         switch result {
         case .success(let machine):
-          let isFull = machine.keyspace.usedBytes > limit
+          let isFull = wasFull || machine.keyspace.usedBytes > limit
           let requests = batch.requests.prefix {
             !$0.isWrite || $0.canGrow || rejectsDeliveries && $0.canDeliver
           }
@@ -311,6 +320,7 @@ final class ClientOperation: @unchecked Sendable {
     case .needsCopy(let batch): executeOnCopy(batch)
     case .checked(let usage, let output):
       service.admission.synchronize(with: usage, at: service.host.now)
+      wasChecked = true
       if let output { finish(with: output) } else { retry() }
     case .failure(let failure):
       let error = service.log.runtime.explain(failure)
@@ -383,4 +393,10 @@ final class ClientOperation: @unchecked Sendable {
     }
     start()
   }
+}
+
+extension Reply {
+  fileprivate static let unknownMemoryUsage = Reply.error(
+    "OVERLOADED the node cannot check maxmemory, because other writes keep ending with an unknown "
+      + "outcome; try again")
 }

@@ -13,12 +13,15 @@ import RaftLog
 /// Deliveries to consumer groups may exceed the limit by an eighth, so that consumers can still drain
 /// a stream that has filled the memory.
 ///
+/// Every wait ends. Nothing is reserved for a later write while an earlier one waits, and the first
+/// one waits only while something is reserved. Each write in flight ends its reservation.
+///
 /// Use this class only on the event loop.
 final class WriteAdmission: @unchecked Sendable {
   enum Decision {
     /// Propose the first `count` requests, and pass `reservedBytes` to `release` afterwards.
     case propose(count: Int, reservedBytes: Int)
-    /// Call `wait`, because writes in flight may use the remaining memory.
+    /// Call `wait`, because earlier writes may use the remaining memory.
     case wait
     /// Read the keyspace linearizably and call `synchronize`. If the keyspace is larger than
     /// `limit`, reject the requests that can add data, and perhaps those that can deliver records.
@@ -32,7 +35,10 @@ final class WriteAdmission: @unchecked Sendable {
   /// which is the case at startup and after a write with an unknown outcome.
   private var usage: KeyspaceUsage?
   private var reservedBytes = 0
-  private var waiters: Deque<() -> Void> = []
+  private var waiters: Deque<(batch: RequestBatch, operation: ClientOperation)> = []
+  /// The value to which `reservedBytes` must fall for the first waiter. It is never negative.
+  private var awaitedBytes = 0
+  private var isResumeScheduled = false
   private var nextWarningTime = Duration.zero
   /// The deletions that have bypassed the check for scarce disk space since a write last had space.
   var exemptDeletionCount = 0
@@ -40,8 +46,13 @@ final class WriteAdmission: @unchecked Sendable {
   /// The highest value of the window, which is otherwise a sixteenth of the limit. The window caps
   /// `reservedBytes`. Nodes do not see each other's writes in flight, so it bounds their overshoot.
   private static let windowBytesMax = 64 << 20
+  /// The size of the waiting requests that are resumed in one turn of the event loop.
+  private static let resumedBytesMax = 512 << 10
 
   init(_ node: ClusterNode, logger: Logger) { (self.node, self.logger) = (node, logger) }
+
+  /// Whether the size of the keyspace is known.
+  var isSynchronized: Bool { usage != nil }
 
   /// The lowest `maxmemory`, or less if this process is short of memory.
   private var limit: Int? { node.stateBytesMax.map { min($0, usage?.bytesMax ?? .max) } }
@@ -52,10 +63,14 @@ final class WriteAdmission: @unchecked Sendable {
   }
 
   func decide(_ batch: borrowing RequestBatch) -> Decision {
+    decide(batch, isFirst: waiters.isEmpty)
+  }
+
+  private func decide(_ batch: borrowing RequestBatch, isFirst: Bool) -> Decision {
     guard let limit else {
       return .propose(count: batch.requests.count, reservedBytes: 0)
     }
-    if reservedBytes + batch.growthBytesMax <= available(below: limit) {
+    if isFirst, reservedBytes + batch.growthBytesMax <= available(below: limit) {
       reservedBytes += batch.growthBytesMax
       return .propose(count: batch.requests.count, reservedBytes: batch.growthBytesMax)
     }
@@ -66,9 +81,11 @@ final class WriteAdmission: @unchecked Sendable {
       if canGrow || request.canDeliver {
         let limit = canGrow ? limit : limit + min(limit / 8, .max - limit)
         let available = available(below: limit)
-        guard reservedBytes + growth <= available else {
+        guard isFirst, reservedBytes + growth <= available else {
           if hasWrite { break }
-          return available < 0 ? .check(limit: limit, rejectsDeliveries: !canGrow) : .wait
+          if available < 0 { return .check(limit: limit, rejectsDeliveries: !canGrow) }
+          if isFirst { awaitedBytes = available }
+          return .wait
         }
         growth += RequestBatch([request]).growthBytesMax
       }
@@ -79,18 +96,36 @@ final class WriteAdmission: @unchecked Sendable {
     return .propose(count: count, reservedBytes: growth)
   }
 
-  /// Calls `body` when it is worth deciding again. Waiters are served in arrival order.
-  func wait(_ body: @escaping () -> Void) { waiters.append(body) }
+  /// Queues a write until there is another decision for it than `wait`.
+  func wait(with batch: RequestBatch, for operation: ClientOperation) {
+    waiters.append((batch, operation))
+  }
 
   /// Ends a reservation, because its write has been applied or has failed.
   func release(_ bytes: Int, isOutcomeUnknown: Bool) {
     reservedBytes -= bytes
     if isOutcomeUnknown { usage = nil }
-    while !waiters.isEmpty {
-      // The limit can disappear while writes wait, if the peer that had it restarts or is removed.
-      let available = limit.map(available(below:)) ?? .max
-      guard available < 0 || reservedBytes <= available else { return }
-      waiters.removeFirst()()
+    if !waiters.isEmpty, reservedBytes <= awaitedBytes, !isResumeScheduled { resumeWaiters() }
+  }
+
+  private func resumeWaiters() {
+    var budget = Self.resumedBytesMax
+    while let (batch, operation) = waiters.first {
+      guard budget > 0 else { return scheduleResume() }
+      let decision = operation.isAwaited ? decide(batch, isFirst: true) : nil
+      if case .wait? = decision { return }
+      waiters.removeFirst()
+      budget -= max(batch.allocatedBytes, 2 << 10)
+      if let decision { operation.proceed(with: batch, decision) }
+    }
+  }
+
+  private func scheduleResume() {
+    isResumeScheduled = true
+    let host = node.runtime.host
+    host.execute(at: host.now + .milliseconds(1)) { [self] in
+      isResumeScheduled = false
+      resumeWaiters()
     }
   }
 
