@@ -134,8 +134,8 @@ let package = Package(
       collections("DequeModule"), collections("HashTreeCollections")),
     module(
       "Sources/Server/RESPServer", "LogBuffers", "LogFormat", "RESPCodec", "RESPKeyspace", "Raft",
-      "RaftLog", "RaftNode", "RaftTransport", metrics, collections("DequeModule"), logging,
-      nio("NIOCore"), nio("NIOPosix"), lifecycle),
+      "RaftLog", "RaftNode", "RaftTransport", metrics, collections("DequeModule"),
+      collections("HashTreeCollections"), logging, nio("NIOCore"), nio("NIOPosix"), lifecycle),
 
     module(
       "Sources/Testing/SimulatedIO", "LogBuffers", "LogFormat", "LogIO", collections("HeapModule"),

@@ -286,16 +286,25 @@ package struct Keyspace: Sendable {
 
 /// The streams that blocked readers must check again.
 package struct StreamChanges: Sendable {
-  /// The keys in the order of their first change.
-  package private(set) var keys: [[UInt8]] = []
+  /// A stream, or only one of its groups.
+  package struct Target: Hashable, Sendable {
+    package let key: [UInt8]
+    package let group: MemberName?
+
+    package init(_ key: [UInt8], _ group: MemberName?) { (self.key, self.group) = (key, group) }
+  }
+
+  /// The targets in the order of their first change.
+  package private(set) var targets: [Target] = []
   /// Whether any stream may have changed.
   package var includesAll = false
-  private var seen: Set<[UInt8]> = []
+  private var seen: Set<Target> = []
 
   package init() {}
 
-  mutating func insert(_ key: [UInt8]) {
-    if keys.last != key, seen.insert(key).inserted { keys.append(key) }
+  mutating func insert(_ key: [UInt8], group: MemberName? = nil) {
+    let target = Target(key, group)
+    if targets.last != target, seen.insert(target).inserted { targets.append(target) }
   }
 }
 

@@ -104,16 +104,19 @@ extension Keyspace {
     switch (command.action, try hasGroup(name, in: key)) {
     case (.create, true): throw CommandError("BUSYGROUP Consumer Group name already exists")
     case (.create(let position, _), false):
-      return try modifyStream(key) { stream, _ in
+      return try modifyStream(key, wakesReaders: false) { stream, _ in
         let (id, readCount) = position.resolved(in: stream)
         stream.setGroup(ConsumerGroup(lastID: id, readCount: readCount), named: name)
         return .ok
       }
     case (.destroy, _):
-      return try modifyStream(key) { stream, _ in .flag(stream.setGroup(nil, named: name)) }
+      changedStreams?.insert(key, group: name)
+      return try modifyStream(key, wakesReaders: false) { stream, _ in
+        .flag(stream.setGroup(nil, named: name))
+      }
     case (_, false): throw .noGroup(name, in: key)
     case (.setID(let position), true):
-      changedStreams?.insert(key)
+      changedStreams?.insert(key, group: name)
       return try modifyGroup(name, in: key) { group, stream, _ in
         let (id, readCount) = position.resolved(in: stream)
         group.move(to: id, readCount: readCount)

@@ -52,6 +52,30 @@ extension Keyspace {
     return stream.records.count(after: group.lastID, limit: limit)
   }
 
+  /// Returns the sources of an `XREADGROUP` that would return a record, create the consumer or fail.
+  package func activeSources(of read: StreamRead) -> [StreamRead.Source] {
+    let consumer = read.consumer!
+    /// For each key with a delivery, the number of further ones that its records allow at most.
+    var remaining: [[UInt8]: Int] = [:]
+    return read.sources.filter { source in
+      guard let stream = try? stream(source.key), let group = stream.groups[consumer.group] else {
+        return true
+      }
+      if case .after(let id) = source.position {
+        guard remaining[source.key] == nil, let owner = group.consumers[consumer.name] else {
+          return true
+        }
+        return owner.pending.last?.key ?? .min > id
+      }
+      guard stream.records.last?.id ?? .min > group.lastID else { return false }
+      let count =
+        remaining[source.key]
+        ?? stream.records.count(after: group.lastID, limit: read.sources.count)
+      remaining[source.key] = count - 1
+      return count > 0
+    }
+  }
+
   /// Returns the error for a blocked consumer whose group has been removed.
   package func missingGroupReply(for key: [UInt8]) -> Reply {
     (try? hasStream(key)) == true

@@ -5,7 +5,7 @@ import Synchronization
 ///
 /// Freeing millions of keys takes seconds, during which the state machine would count as stalled.
 /// The values are no longer part of the keyspace, so no command can observe the delay.
-final class BackgroundRelease: Sendable {
+package final class BackgroundRelease: Sendable {
   /// The size from which a keyspace is worth handing over.
   static let bytesMin = 8 << 20
   private static let queue = DispatchQueue(label: "raftlog.release")
@@ -15,7 +15,7 @@ final class BackgroundRelease: Sendable {
 
   private init(_ value: consuming any Sendable) { self.value = Mutex(value) }
 
-  static func release(_ value: consuming any Sendable) {
+  package static func release(_ value: consuming any Sendable) {
     let holder = BackgroundRelease(value)
     queue.async { holder.value.withLock { $0 = nil } }
   }

@@ -300,9 +300,9 @@ struct ConnectionStateMachine: ~Copyable {
           hasScan = hasScan || isScan
           continue
         }
-        // A poll gains nothing from its own attempt if it can share an entry with earlier writes.
+        // A short poll gains nothing from its own attempt if it can share an entry with earlier writes.
         if case .poll(let command) = kind, batch.isWrite, !command.blocks,
-          batch.hasCapacity(for: arguments)
+          arguments.memoryBytes <= NarrowedRead.wholeBytesMax, batch.hasCapacity(for: arguments)
         {
           batch.add(arguments, isWrite: true)
           continue

@@ -21,13 +21,15 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
   private static let reservedPrefix = Bytes("\nK")
 
   package private(set) var keyspace: Keyspace
-  let blockedReaders = BlockedReaders()
+  let blockedReaders: BlockedReaders
   let usage: KeyspaceUsage
 
   package init(
     replyBytesMax: Int = PendingReply.bytesMax, usage: KeyspaceUsage = KeyspaceUsage(),
-    extentBytes: Int = Keyspace.defaultExtentBytes
+    extentBytes: Int = Keyspace.defaultExtentBytes,
+    wakeSliceBytes: Int = BlockedReaders.defaultSliceBytes
   ) {
+    blockedReaders = BlockedReaders(sliceBytes: wakeSliceBytes)
     keyspace = Keyspace(replyBytesMax: replyBytesMax, extentBytes: extentBytes)
     self.usage = usage
   }
@@ -77,6 +79,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
   package mutating func restore(from state: inout StateReader) throws {
     // Free the old state first, so that the node does not need memory for both. If this method
     // throws, the node discards the state machine.
+    blockedReaders.discardFrozenKeyspace()
     keyspace = keyspace.makeEmpty()
     var decoder = KeyspaceDecoder(into: keyspace)
     while let record = try state.readRecord() { try decoder.add(record.span) }
@@ -99,5 +102,17 @@ extension ReplicatedStateMachine<KeyspaceMachine> {
     self.init(
       KeyspaceMachine(replyBytesMax: replyBytesMax, usage: usage, extentBytes: extentBytes),
       codec: CommandCodec(command: codec, output: nil), configuration: configuration)
+  }
+
+  /// Reads this node's current state, and tries again until the node stops if that fails.
+  func readWhenAvailable(_ body: @escaping @Sendable (KeyspaceMachine) -> Void) {
+    readImmediately { [self] result in
+      if case .success(let machine) = result { return body(machine) }
+      let host = runtime.host
+      host.execute { [self] in
+        guard outcome == nil else { return }
+        host.execute(at: host.now + .milliseconds(100)) { [self] in readWhenAvailable(body) }
+      }
+    }
   }
 }

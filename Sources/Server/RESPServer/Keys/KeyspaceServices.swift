@@ -26,14 +26,8 @@ package final class KeyspaceServices: Sendable {
   private static func startExpiry(
     _ node: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost
   ) {
-    node.readImmediately { result in
-      guard let usage = try? result.get().usage else {
-        host.execute {
-          guard node.outcome == nil else { return }
-          host.execute(at: host.now + .milliseconds(100)) { startExpiry(node, on: host) }
-        }
-        return
-      }
+    node.readWhenAvailable { machine in
+      let usage = machine.usage
       let timer = ExpiryTimer(node, on: host, usage)
       usage.onEarlierDeadline { host.execute { timer.check() } }
     }

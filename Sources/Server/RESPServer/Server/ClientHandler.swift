@@ -224,8 +224,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     case .evaluateReplies(let pending, let ticket):
       ClientOperation(.evaluateReplies(pending), for: self, ticket, nil, service).start()
     case .poll(let request, let ticket):
-      guard let context else { return false }
-      let poll = StreamPoll(request, ticket, for: self, service, on: context.eventLoop)
+      let poll = StreamPoll(request, ticket, for: self, service)
       blockedState = .poll(poll)
       poll.start()
       if connection.isClosing { stopWaiting() }

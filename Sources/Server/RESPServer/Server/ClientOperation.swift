@@ -69,6 +69,8 @@ final class ClientOperation: @unchecked Sendable {
   /// The result of the latest attempt, stored for the hop back to the event loop.
   private var attemptResult = AttemptResult.readerRegistered
 
+  /// Set this before `start` if the work is that of a `NarrowedRead`.
+  var narrowedRead: NarrowedRead?
   /// The state of a write that was rejected for lack of space.
   private var spaceWait: SpaceWait?
 
@@ -93,7 +95,7 @@ final class ClientOperation: @unchecked Sendable {
     /// The read was handed to `BlockedReaders`, which delivers the reply.
     case readerRegistered
     /// The poll would change a consumer group.
-    case needsProposal
+    case needsProposal(NarrowedRead?)
     /// The first request of the batch is too slow for the state machine lane.
     case needsCopy(RequestBatch)
     /// The keyspace was read for `WriteAdmission`. The output is `nil` if it is within the limit.
@@ -220,6 +222,9 @@ final class ClientOperation: @unchecked Sendable {
       if let wait = spaceWait, wait.proposesDeletions, let deletions = wait.deletions {
         output.replies = deletions.merge(output.replies, error: wait.error)
       }
+      if let narrowedRead, case .ready(let reply) = output.replies[0] {
+        output.replies[0] = .ready(narrowedRead.complete(reply))
+      }
       finishAttempt(with: .success(makeOutput(output.replies, at: output.index)))
     case .failure(let error): finishAttempt(with: .failure(error))
     }
@@ -244,11 +249,13 @@ final class ClientOperation: @unchecked Sendable {
         case .read(let read): keyspace.execute(read)
         case .write(let write): keyspace.replyIfUnchanged(by: write)
         }
-      guard let reply else { return .needsProposal }
+      guard let reply else {
+        return .needsProposal(NarrowedRead(request, keeping: keyspace.activeSources))
+      }
       guard reply == .nullArray, let read = request.command.blockingRead else {
         return .success(makeOutput(for: request.batch) { emit in emit(reply) })
       }
-      machine.blockedReaders.add(reader, read, in: keyspace)
+      machine.blockedReaders.add(reader, read, in: keyspace, of: service.log)
       return .readerRegistered
     case .watch:
       return .success(
@@ -316,7 +323,7 @@ final class ClientOperation: @unchecked Sendable {
     switch exchange(&attemptResult, with: .readerRegistered) {
     case .success(let output): finish(with: output)
     case .readerRegistered: if case .poll(_, _, let poll) = work { poll.didBlock() }
-    case .needsProposal: if case .poll(_, _, let poll) = work { poll.propose() }
+    case .needsProposal(let read): if case .poll(_, _, let poll) = work { poll.propose(read) }
     case .needsCopy(let batch): executeOnCopy(batch)
     case .checked(let usage, let output):
       service.admission.synchronize(with: usage, at: service.host.now)

@@ -24,6 +24,7 @@ package final class ClientService: Sendable {
   let clients: ClientRegistry
   let sentinel: SentinelService
   let admission: WriteAdmission
+  let blockTimeouts: BlockTimeouts
   let slowReads: SlowReadQueue
   let keyspaceServices: KeyspaceServices
   let encoder = ReplyEncoder()
@@ -45,7 +46,8 @@ package final class ClientService: Sendable {
     startedAt = host.now
     clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax)
     sentinel = SentinelService(log, on: host, options, clients)
-    admission = WriteAdmission(log, logger: logger)
+    admission = WriteAdmission(log, self.turns, logger: logger)
+    blockTimeouts = BlockTimeouts(log, self.turns)
     slowReads = SlowReadQueue(log)
     host.execute(watchForOutage)
   }

@@ -2,6 +2,7 @@ import DequeModule
 import Logging
 import RESPKeyspace
 import RaftLog
+import RaftTransport
 
 /// Enforces `maxmemory` by deciding which writes this node proposes.
 ///
@@ -30,6 +31,7 @@ final class WriteAdmission: @unchecked Sendable {
   }
 
   private let node: ClusterNode
+  private let turns: TurnScheduler
   private let logger: Logger
   /// The applied size of the keyspace. It is `nil` if the node may not have applied earlier writes,
   /// which is the case at startup and after a write with an unknown outcome.
@@ -46,10 +48,10 @@ final class WriteAdmission: @unchecked Sendable {
   /// The highest value of the window, which is otherwise a sixteenth of the limit. The window caps
   /// `reservedBytes`. Nodes do not see each other's writes in flight, so it bounds their overshoot.
   private static let windowBytesMax = 64 << 20
-  /// The size of the waiting requests that are resumed in one turn of the event loop.
-  private static let resumedBytesMax = 512 << 10
 
-  init(_ node: ClusterNode, logger: Logger) { (self.node, self.logger) = (node, logger) }
+  init(_ node: ClusterNode, _ turns: TurnScheduler, logger: Logger) {
+    (self.node, self.turns, self.logger) = (node, turns, logger)
+  }
 
   /// Whether the size of the keyspace is known.
   var isSynchronized: Bool { usage != nil }
@@ -105,27 +107,24 @@ final class WriteAdmission: @unchecked Sendable {
   func release(_ bytes: Int, isOutcomeUnknown: Bool) {
     reservedBytes -= bytes
     if isOutcomeUnknown { usage = nil }
-    if !waiters.isEmpty, reservedBytes <= awaitedBytes, !isResumeScheduled { resumeWaiters() }
-  }
-
-  private func resumeWaiters() {
-    var budget = Self.resumedBytesMax
-    while let (batch, operation) = waiters.first {
-      guard budget > 0 else { return scheduleResume() }
-      let decision = operation.isAwaited ? decide(batch, isFirst: true) : nil
-      if case .wait? = decision { return }
-      waiters.removeFirst()
-      budget -= max(batch.allocatedBytes, 2 << 10)
-      if let decision { operation.proceed(with: batch, decision) }
-    }
+    if !waiters.isEmpty, reservedBytes <= awaitedBytes { scheduleResume() }
   }
 
   private func scheduleResume() {
-    isResumeScheduled = true
-    let host = node.runtime.host
-    host.execute(at: host.now + .milliseconds(1)) { [self] in
+    guard !exchange(&isResumeScheduled, with: true) else { return }
+    turns.enqueue(in: .clients) { [self] in
       isResumeScheduled = false
       resumeWaiters()
+    }
+  }
+
+  private func resumeWaiters() {
+    while let (batch, operation) = waiters.first {
+      guard !turns.isTurnOver else { return scheduleResume() }
+      let decision = operation.isAwaited ? decide(batch, isFirst: true) : nil
+      if case .wait? = decision { return }
+      waiters.removeFirst()
+      if let decision { operation.proceed(with: batch, decision) }
     }
   }
 

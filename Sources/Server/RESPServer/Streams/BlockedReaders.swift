@@ -1,148 +1,253 @@
 import DequeModule
+import HashTreeCollections
+import LogFormat
 import RESPCodec
 import RESPKeyspace
-import Synchronization
-
-/// A client blocked in `XREAD` or `XREADGROUP`. The wait can be canceled from any thread.
-final class BlockedReader: Sendable {
-  enum Event {
-    case reply(Reply)
-    /// The consumer's group has records for it, so it should propose its `XREADGROUP`. Afterwards
-    /// it must call `cancel` and `BlockedReaders.wake`, to pass on the records that it did not get.
-    case recordsAvailable
-  }
-
-  private let isCanceled = Atomic(false)
-  /// Called at most once, on the state machine lane.
-  fileprivate let notify: @Sendable (Event) -> Void
-
-  init(_ notify: @escaping @Sendable (Event) -> Void) { self.notify = notify }
-
-  var isWaiting: Bool { !isCanceled.load(ordering: .relaxed) }
-  func cancel() { isCanceled.store(true, ordering: .relaxed) }
-}
+import RaftLog
 
 /// Tracks the clients that are waiting for stream records.
 ///
-/// Readers of the same stream are woken in arrival order, each at most once. Of a group's consumers,
-/// only as many are woken as the undelivered records can serve. Use this class only on the state
-/// machine lane.
-final class BlockedReaders {
-  private typealias ReaderID = UInt64
+/// Each stream has one queue for `XREAD` and one per group. A change visits the readers that it
+/// wakes and one more per queue. Of a group's consumers, only as many are woken, in arrival order, as
+/// the undelivered records can serve.
+///
+/// All work is done in small steps and in submission order. After a *slice* of steps, the rest waits
+/// behind the lane's other work. Use this class only on the state machine lane.
+package final class BlockedReaders {
+  private typealias Target = StreamChanges.Target
 
-  /// The readers of one stream. They may include finished and canceled readers.
-  private struct Waiters {
-    /// The readers that wait for a record with an ID greater than `position`.
-    var readers: [(id: ReaderID, position: StreamID)] = []
-    var groups: [GroupWaiters] = []
+  /// Orders the readers of a stream: first those of `XREAD`, and then each group's.
+  private struct Place: Comparable {
+    var group: MemberName?
+    /// The ID after which an `XREAD` reads.
+    var position = StreamID.min
+    var id: UInt64 = 0
 
-    var isEmpty: Bool { readers.isEmpty && groups.isEmpty }
+    static func < (a: Place, b: Place) -> Bool {
+      if a.group == b.group { return (a.position, a.id) < (b.position, b.id) }
+      guard let first = a.group, let second = b.group else { return a.group == nil }
+      return first < second
+    }
   }
 
-  private struct GroupWaiters {
-    let name: MemberName
-    var queue = Deque<ReaderID>()
-    /// The consumers that are proposing their reads, and the number of records that each accepts.
-    var woken: [(reader: BlockedReader, count: Int)] = []
+  private enum Job {
+    /// Puts a reader into the queues of its streams, and checks whether they have changed.
+    case link(BlockedReader)
+    case unlink(BlockedReader)
+    /// Wakes readers. The place is nil before the first step.
+    case wake(Target, from: Place?)
+    /// Checks every stream of every reader.
+    case checkAll
   }
 
-  private var waiting: [ReaderID: (read: StreamRead, reader: BlockedReader)] = [:]
-  private var streams: [[UInt8]: Waiters] = [:]
-  private var lastID: ReaderID = 0
-  /// The memory of the active readers at the last pruning, and of all readers added since then.
-  private var memoryBytes = 0
-  /// Finished and canceled readers are removed when `memoryBytes` exceeds this value.
-  private var pruneThreshold = 0
+  private var readers: [UInt64: BlockedReader] = [:]
+  /// A tree, because growing a hash table of millions of keys would be one long step.
+  private var streams = TreeDictionary<[UInt8], SortedMap<Place, BlockedReader>>()
+  /// The number of records that the woken consumers of each group accept.
+  private var promised: [Target: Int] = [:]
+  private var lastID: UInt64 = 0
 
-  var isEmpty: Bool { waiting.isEmpty }
+  private var jobs = Deque<Job>()
+  /// The targets of the jobs that have not started and will see the latest keyspace.
+  private var queuedTargets: Set<Target> = []
+  private var isCheckQueued = false
+  /// The keyspace after an entry that woke more than a slice, and the number of jobs that use it.
+  /// The remaining readers get that entry's records even if a later entry removes them.
+  private var frozen: (keyspace: Keyspace, jobCount: Int)?
+  private let sliceBytes: Int
+  /// What is left of the slice. A step costs the memory of the part of the read that it handles.
+  private var budget: Int
+  private var isRefillScheduled = false
+  private weak var node: ReplicatedStateMachine<KeyspaceMachine>?
+
+  /// About 250 replies, or the queues of 4,000 streams.
+  package static let defaultSliceBytes = 1 << 20
+  /// The cost of waking a reader, in addition to that of its streams.
+  private static let wakeBytes = 4 << 10
+  /// Bounds the time for counting a group's records. Each woken consumer wakes further ones.
+  private static let promisedMax = 4 * Keyspace.deliveriesMax
+
+  init(sliceBytes: Int) { (self.sliceBytes, budget) = (sliceBytes, sliceBytes) }
+
+  var isEmpty: Bool { readers.isEmpty }
+
+  // MARK: Events
 
   /// Registers a reader whose read has just returned nothing.
-  func add(_ reader: BlockedReader, _ read: StreamRead, in keyspace: Keyspace) {
+  func add(
+    _ reader: BlockedReader, _ read: StreamRead, in keyspace: Keyspace,
+    of node: ReplicatedStateMachine<KeyspaceMachine>
+  ) {
     lastID += 1
     // Replace `$` with the stream's current last ID. If each retry evaluated `$` again, it would
     // skip the records that were added while the reader waited.
-    let resolved = keyspace.resolvePositions(read)
-    waiting[lastID] = (resolved, reader)
-    let positions = Dictionary(resolved.sources.map { ($0.key, $0.lastSeenID) }) { min($0, $1) }
-    for (key, position) in positions {
-      var waiters = streams.removeValue(forKey: key) ?? Waiters()
-      if let group = read.consumer?.group {
-        let i = waiters.groups.firstIndex { $0.name == group } ?? waiters.groups.count
-        if i == waiters.groups.count { waiters.groups.append(GroupWaiters(name: group)) }
-        waiters.groups[i].queue.append(lastID)
-      } else {
-        waiters.readers.append((lastID, position))
-      }
-      streams[key] = waiters
+    guard reader.register(keyspace.resolvePositions(read).withDistinctKeys, id: lastID) else {
+      return
     }
-    memoryBytes += resolved.memoryBytes
-    if memoryBytes > pruneThreshold { pruneStaleReaders() }
+    (readers[lastID], self.node) = (reader, node)
+    jobs.append(.link(reader))
+    run(in: keyspace)
   }
 
+  /// Forgets a canceled reader, and offers the records that were promised to it to the others.
+  func remove(_ reader: BlockedReader, in keyspace: Keyspace) {
+    (readers[reader.id], reader.notify) = (nil, nil)
+    if let (target, count) = reader.promise.take() {
+      let rest = promised[target]! - count
+      promised[target] = rest > 0 ? rest : nil
+      enqueue(target)
+    }
+    // The client no longer pays for this memory, so keep only what the job needs.
+    reader.read.sources = Array(reader.read.sources.prefix(reader.linkedCount))
+    jobs.append(.unlink(reader))
+    run(in: keyspace)
+  }
+
+  /// Wakes the readers for which an entry has added records or removed the group.
   func wake(after changes: StreamChanges, in keyspace: Keyspace) {
-    guard changes.includesAll else { return wake(changes.keys, in: keyspace) }
-    // Sort the keys, so that simulations are reproducible.
-    wake(streams.keys.sorted { $0.lexicographicallyPrecedes($1) }, in: keyspace)
+    let count = jobs.count
+    if changes.includesAll, !exchange(&isCheckQueued, with: true) { jobs.append(.checkAll) }
+    for target in changes.targets { enqueue(target) }
+    guard jobs.count > count else { return }
+    run(in: keyspace)
+    if !jobs.isEmpty, frozen == nil { (frozen, queuedTargets) = ((keyspace, jobs.count), []) }
   }
 
-  /// Wakes the readers of the streams that have records for them.
-  ///
-  /// A reader that stays blocked costs one comparison, however many streams it names.
-  func wake(_ keys: [[UInt8]], in keyspace: Keyspace) {
-    for key in keys {
-      guard var waiters = streams.removeValue(forKey: key) else { continue }
-      if !waiters.readers.isEmpty, let newest = keyspace.newestID(in: key) {
-        for reader in waiters.readers where reader.position < newest {
-          retryRead(reader.id, in: keyspace)
-        }
-        waiters.readers.removeAll { $0.position < newest }
+  /// Lets all jobs use the latest keyspace, because the log or the memory of the copy is needed.
+  func discardFrozenKeyspace() {
+    // This may be the last reference to keys that have been deleted.
+    if let keyspace = frozen.take()?.keyspace { BackgroundRelease.release(consume keyspace) }
+  }
+
+  // MARK: Jobs
+
+  private func enqueue(_ target: Target) {
+    guard streams[target.key] != nil, queuedTargets.insert(target).inserted else { return }
+    jobs.append(.wake(target, from: nil))
+  }
+
+  private func run(in keyspace: Keyspace) {
+    while budget > 0, let job = jobs.popFirst() {
+      if let rest = step(job, in: keyspace) {
+        jobs.prepend(rest)
+      } else {
+        frozen?.jobCount -= 1
+        if frozen?.jobCount == 0 { discardFrozenKeyspace() }
       }
-      for i in waiters.groups.indices { wake(&waiters.groups[i], of: key, in: keyspace) }
-      waiters.groups.removeAll { $0.queue.isEmpty }
-      if !waiters.isEmpty { streams[key] = waiters }
     }
-  }
-
-  private func retryRead(_ id: ReaderID, in keyspace: Keyspace) {
-    guard let (original, reader) = waiting.removeValue(forKey: id), reader.isWaiting else { return }
-    // Read only the streams with new records. A key that now holds a string is not an error,
-    // because it may hold a stream again later.
-    var read = original
-    read.sources.removeAll { keyspace.newestID(in: $0.key) ?? .min <= $0.lastSeenID }
-    reader.notify(.reply(keyspace.execute(.streamRead(read))))
-  }
-
-  private func wake(_ group: inout GroupWaiters, of key: [UInt8], in keyspace: Keyspace) {
-    group.woken.removeAll { !$0.reader.isWaiting }
-    var promised = group.woken.reduce(0) { $0 + $1.count }
-    let limit = promised + 4 * Keyspace.deliveriesMax
-    let available = keyspace.undeliveredCount(in: key, group: group.name, limit: limit)
-    while promised < available ?? .max, let id = group.queue.popFirst() {
-      guard let (read, reader) = waiting.removeValue(forKey: id), reader.isWaiting else { continue }
-      guard available != nil else {
-        reader.notify(.reply(keyspace.missingGroupReply(for: key)))
-        continue
+    // Refill early, so that a light load never has to wait.
+    guard budget <= sliceBytes / 2, let node, !exchange(&isRefillScheduled, with: true) else {
+      return
+    }
+    // The event loop takes the pin before it learns of any later entry.
+    let oldest = frozen?.keyspace ?? keyspace
+    let (host, index) = (node.runtime.host, oldest.logUsage.firstIndex ?? oldest.appliedIndex)
+    host.execute {
+      let pin = node.runtime.pinEntries(from: index)
+      node.readWhenAvailable { machine in
+        machine.blockedReaders.refill(in: machine.keyspace)
+        host.execute { pin.release() }
       }
-      let count = min(read.count ?? .max, Keyspace.deliveriesMax)
-      group.woken.append((reader, count))
-      promised += count
-      reader.notify(.recordsAvailable)
     }
   }
 
-  /// Removes finished and canceled readers. The threshold grows with the remaining readers, which
-  /// amortizes the cost.
-  private func pruneStaleReaders() {
-    waiting = waiting.filter { $0.value.reader.isWaiting }
-    streams = streams.compactMapValues { waiters in
-      var waiters = waiters
-      waiters.readers.removeAll { waiting[$0.id] == nil }
-      for i in waiters.groups.indices { waiters.groups[i].queue.removeAll { waiting[$0] == nil } }
-      waiters.groups.removeAll { $0.queue.isEmpty }
-      return waiters.isEmpty ? nil : waiters
+  private func refill(in keyspace: Keyspace) {
+    (budget, isRefillScheduled) = (sliceBytes, false)
+    run(in: keyspace)
+  }
+
+  /// Performs one step of a job, and returns the rest of it.
+  private func step(_ job: Job, in keyspace: Keyspace) -> Job? {
+    switch job {
+    case .link(let reader):
+      guard reader.isWaiting else { return nil }
+      let source = reader.read.sources[reader.checkedCount]
+      let place = place(of: reader, in: source)
+      budget -= source.key.queueBytes
+      streams[source.key, default: SortedMap()].updateValue(reader, forKey: place)
+      reader.checkedCount += 1
+      reader.linkedCount = max(reader.linkedCount, reader.checkedCount)
+      if isReady(place, of: source.key, in: keyspace) { enqueue(Target(source.key, place.group)) }
+      return reader.checkedCount < reader.read.sources.count ? job : nil
+    case .unlink(let reader):
+      guard let source = reader.read.sources.popLast() else { return nil }
+      budget -= source.key.queueBytes
+      vacate(place(of: reader, in: source), of: source.key)
+      return job
+    case .wake(let target, let start):
+      if start == nil { queuedTargets.remove(target) }
+      budget -= target.key.queueBytes
+      let start = start ?? Place(group: target.group)
+      return wakeNext(of: target, from: start, in: frozen?.keyspace ?? keyspace)
+        .map { .wake(target, from: $0) }
+    case .checkAll:
+      isCheckQueued = false
+      budget -= 256 * readers.count
+      for (_, reader) in readers.sorted(by: { $0.key < $1.key }) {
+        let isLinked = exchange(&reader.checkedCount, with: 0) == reader.read.sources.count
+        if isLinked { jobs.append(.link(reader)) }
+      }
+      return nil
     }
-    memoryBytes = waiting.values.reduce(0) { $0 + $1.read.memoryBytes }
-    pruneThreshold = max(16 << 10, 2 * memoryBytes)
+  }
+
+  // MARK: Queues
+
+  private func place(of reader: BlockedReader, in source: StreamRead.Source) -> Place {
+    Place(group: reader.read.consumer?.group, position: source.lastSeenID, id: reader.id)
+  }
+
+  private func vacate(_ place: Place, of key: [UInt8]) {
+    streams.updateValue(forKey: key) { queues in
+      queues?.removeValue(forKey: place)
+      if queues?.isEmpty == true { queues = nil }
+    }
+  }
+
+  /// Returns whether the reader at `place` should be woken. If not, neither should those behind it.
+  private func isReady(_ place: Place, of key: [UInt8], in keyspace: Keyspace) -> Bool {
+    guard let group = place.group else {
+      return keyspace.newestID(in: key) ?? .min > place.position
+    }
+    let promised = promised[Target(key, group)] ?? 0
+    let limit = min(promised + 1, Self.promisedMax)
+    return keyspace.undeliveredCount(in: key, group: group, limit: limit) ?? .max > promised
+  }
+
+  /// Wakes one reader or skips one queue. Returns the place at which to continue.
+  private func wakeNext(of target: Target, from start: Place, in keyspace: Keyspace) -> Place? {
+    guard
+      let (place, reader) = streams[target.key]?.ascending(from: start).first(where: { _ in true }),
+      target.group == nil || target.group == place.group
+    else { return nil }
+    guard isReady(place, of: target.key, in: keyspace) else {
+      return Place(group: place.group, position: .max, id: .max)
+    }
+    vacate(place, of: target.key)
+    if reader.isWaiting {
+      budget -= Self.wakeBytes + reader.read.memoryBytes
+      reader.notify.take()?(event(for: reader, wokenBy: target.key, in: keyspace))
+    }
+    return place
+  }
+
+  private func event(for reader: BlockedReader, wokenBy key: [UInt8], in keyspace: Keyspace)
+    -> BlockedReader.Event
+  {
+    var read: StreamRead = reader.read
+    guard let group = read.consumer?.group else {
+      // Read only the streams with new records. A key that now holds a string is not an error,
+      // because it may hold a stream again later.
+      read.sources.removeAll { keyspace.newestID(in: $0.key) ?? .min <= $0.lastSeenID }
+      return .reply(keyspace.execute(.streamRead(read)))
+    }
+    guard keyspace.undeliveredCount(in: key, group: group, limit: 1) != nil else {
+      return .reply(keyspace.missingGroupReply(for: key))
+    }
+    let (target, count) = (Target(key, group), min(read.count ?? .max, Keyspace.deliveriesMax))
+    reader.promise = (target, count)
+    promised[target, default: 0] += count
+    return .recordsAvailable(keyspace.activeSources(of: read))
   }
 }
 
@@ -150,9 +255,30 @@ extension StreamRead {
   /// The memory that `BlockedReaders` uses for the read.
   var memoryBytes: Int {
     sources.reduce(consumer.map { $0.group.bytes.count + $0.name.bytes.count } ?? 0) {
-      $0 + $1.key.count + 256
+      $0 + $1.key.queueBytes
     }
   }
+
+  /// The read with one source per key, at the lowest of that key's positions.
+  fileprivate var withDistinctKeys: StreamRead {
+    guard sources.count > 1 else { return self }
+    var (read, offsets) = (self, [[UInt8]: Int](minimumCapacity: sources.count))
+    read.sources = []
+    for source in sources {
+      if let i = offsets[source.key] {
+        if source.lastSeenID < read.sources[i].lastSeenID { read.sources[i] = source }
+      } else {
+        offsets[source.key] = read.sources.count
+        read.sources.append(source)
+      }
+    }
+    return read
+  }
+}
+
+extension [UInt8] {
+  /// The memory of a reader's place in the queue of this key.
+  fileprivate var queueBytes: Int { count + 256 }
 }
 
 extension StreamRead.Source {

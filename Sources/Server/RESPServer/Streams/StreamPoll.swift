@@ -1,15 +1,15 @@
 import LogFormat
-import NIOCore
 import RESPCodec
 import RESPKeyspace
 import RaftLog
+import RaftTransport
 
 /// Runs a command with which a client waits or polls for records: an `XREAD BLOCK`, an `XREADGROUP`,
 /// an `XCLAIM` or an `XAUTOCLAIM`.
 ///
 /// The command first runs as a linearizable read. It is proposed only if it would change a consumer
 /// group, so idle consumers write nothing to the log. If another consumer gets the records first, a
-/// blocking read starts over.
+/// blocking read or a `NarrowedRead` starts over.
 ///
 /// Invariant: `end` only cuts a wait short. It has no effect before the streams have been checked or
 /// while a proposal is in flight, because its reply would hide records.
@@ -26,24 +26,28 @@ final class StreamPoll: @unchecked Sendable {
   let ticket: ConnectionStateMachine.Ticket
   private let client: ClientHandler
   private let service: ClientService
-  private let loop: any EventLoop
 
   private var reader: BlockedReader?
-  /// Whether `BlockedReaders` has promised records to the reader.
-  private var isWoken = false
   private var isProposing = false
+  /// Whether the latest proposal omitted streams.
+  private var isNarrowed = false
+  private var proposalCount = 0
   /// The reply with which to end the command if the check or the proposal in flight finds nothing.
   private var pendingEnd: Reply?
-  private var timer: Scheduled<Void>?
+  private var deadline: BlockTimeouts.Deadline?
   /// The time at which the reader was first registered.
   private(set) var blockedSince: Duration?
 
+  /// The number of proposals after which a read that does not block names all of its streams. Its
+  /// reply is then final, so it cannot lose to other consumers forever.
+  private static let narrowedProposalsMax = 8
+
   init(
     _ request: Request, _ ticket: ConnectionStateMachine.Ticket, for client: ClientHandler,
-    _ service: ClientService, on loop: any EventLoop
+    _ service: ClientService
   ) {
     (self.request, self.ticket, self.client) = (request, ticket, client)
-    (self.service, self.loop) = (service, loop)
+    self.service = service
   }
 
   var isBlocking: Bool { request.command.blocks }
@@ -51,16 +55,15 @@ final class StreamPoll: @unchecked Sendable {
   func start() {
     let (host, empty) = (service.host, client.makeReplyBuilder(ticket))
     let state = BlockedReader { [self] event in
-      guard case .reply(let reply) = event else {
-        host.execute { [self] in
-          isWoken = true
-          propose()
-        }
-        return
+      switch event {
+      case .recordsAvailable(let sources):
+        let narrowed = NarrowedRead(request) { _ in sources }
+        host.execute { [self] in propose(narrowed) }
+      case .reply(let reply):
+        var builder = empty
+        if !builder.add(reply) { _ = builder.add(.noReplyMemory) }
+        host.execute { [self, output = builder.output] in client.finish(ticket, output) }
       }
-      var builder = empty
-      if !builder.add(reply) { _ = builder.add(.noReplyMemory) }
-      host.execute { [self, output = builder.output] in client.finish(ticket, output) }
     }
     reader = state
     ClientOperation(.poll(request, state, self), for: client, ticket, nil, service).start()
@@ -73,14 +76,22 @@ final class StreamPoll: @unchecked Sendable {
     if let pendingEnd { return client.finish(ticket, pendingEnd) }
     blockedSince = service.host.now
     guard let timeout = request.command.blockingRead?.blockMilliseconds, timeout > 0 else { return }
-    timer = loop.scheduleTask(in: .milliseconds(timeout)) { [self] in end(with: .nullArray) }
+    deadline = .init(time: service.host.now + .milliseconds(timeout), clientID: client.id)
+    service.blockTimeouts.add(self, at: deadline!)
   }
 
   /// Proposes the command, because it would change a group.
-  func propose() {
-    guard client.isWaiting(for: ticket) else { return releaseReader() }
-    isProposing = true
-    ClientOperation(.admit(request.batch), for: client, ticket, nil, service).start()
+  func propose(_ narrowed: NarrowedRead?) {
+    let narrowed = isBlocking || proposalCount < Self.narrowedProposalsMax ? narrowed : nil
+    (isProposing, isNarrowed, proposalCount) = (true, narrowed != nil, proposalCount + 1)
+    let start = { [self] in
+      guard client.isWaiting(for: ticket) else { return }
+      let batch = narrowed?.batch ?? request.batch
+      let operation = ClientOperation(.admit(batch), for: client, ticket, nil, service)
+      operation.narrowedRead = narrowed
+      operation.start()
+    }
+    if !service.turns.runNow(start) { service.turns.enqueue(in: .clients, start) }
   }
 
   /// Ends the command with `reply` as soon as it would wait.
@@ -91,32 +102,23 @@ final class StreamPoll: @unchecked Sendable {
 
   /// Returns `true` if `output` is that of a proposal that found no records, and the poll continues.
   func retries(after output: ClientOperation.Output) -> Bool {
-    guard isProposing, isBlocking, case .small(.nullArray, _)? = output.replies.first else {
-      return false
-    }
+    guard isProposing, isBlocking || isNarrowed, case .small(.nullArray, _)? = output.replies.first
+    else { return false }
     isProposing = false
     releaseReader()
-    if let pendingEnd { client.finish(ticket, pendingEnd) } else { start() }
+    if isBlocking, let pendingEnd { client.finish(ticket, pendingEnd) } else { start() }
     return true
   }
 
-  /// Releases the timer and the reader, because the command has ended.
+  /// Releases the timeout and the reader, because the command has ended.
   func cancel() {
-    timer.take()?.cancel()
+    if let deadline = deadline.take() { service.blockTimeouts.remove(at: deadline) }
     releaseReader()
   }
 
   private func releaseReader() {
-    reader.take()?.cancel()
-    guard exchange(&isWoken, with: false),
-      let keys = request.command.blockingRead?.sources.map(\.key)
-    else {
-      return
-    }
-    service.log.readImmediately { result in
-      guard case .success(let machine) = result else { return }
-      machine.blockedReaders.wake(keys, in: machine.keyspace)
-    }
+    guard let reader = reader.take(), reader.cancel() else { return }
+    service.log.readWhenAvailable { $0.blockedReaders.remove(reader, in: $0.keyspace) }
   }
 }
 

@@ -236,7 +236,8 @@ struct StreamClient {
     var ids: [StreamID] = []
     do {
       switch random.next(below: 8) {
-      case 0..<4: ids = try await readNew(in: group, as: consumer) ?? []
+      case 0..<3: ids = try await readNew(in: group, as: consumer) ?? []
+      case 3: ids = try await readSeveral(with: group, as: consumer)
       case 4: ids = try await readHistory(in: group, as: consumer)
       case 5: _ = try await readPendingList(of: group)
       default: ids = try await claim(in: group, as: consumer)
@@ -314,6 +315,33 @@ struct StreamClient {
       reply.recordsOfOneStream, began: began, allowsDeleted: !blocks)
     group.observeDelivery(ids, began: began)
     return ids
+  }
+
+  /// Reads all streams that have a group of the same name, with a command that is long enough to be
+  /// narrowed. Returns the records that `group` has delivered.
+  private mutating func readSeveral(with group: GroupModel, as consumer: String) async throws
+    -> [StreamID]
+  {
+    let (groups, began) = (workload.groups.filter { $0.name == group.name }, oracle.tick())
+    let repeats = 16
+    let keys = groups.flatMap { Array(repeating: $0.stream.key, count: repeats) }
+    let block = random.oneIn(2) ? ["BLOCK", "\(1 + random.next(below: 200))"] : []
+    let response = await sendBlocking(
+      ["XREADGROUP", "GROUP", group.name, consumer, "COUNT", "1"] + block + ["STREAMS"] + keys
+        + keys.map { _ in ">" })
+    if response == .unknown { for group in groups { group.loseDelivery(count: repeats) } }
+    guard case .reply(let reply) = response, reply != .nullArray else { return [] }
+    var delivered: [StreamID] = []
+    for pair in try reply.elements {
+      let parts = try pair.elements(count: 2)
+      guard let source = try groups.first(where: { try $0.stream.key == parts[0].string }) else {
+        throw UnexpectedReply(reply: reply)
+      }
+      let ids = try source.stream.observe(parts[1], began: began)
+      source.observeDelivery(ids, began: began)
+      if source === group { delivered += ids }
+    }
+    return delivered
   }
 
   private mutating func readHistory(in group: GroupModel, as consumer: String) async throws

@@ -51,6 +51,7 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
   private let oracle: RuntimeOracle
   private let clocks: WallClocks
   private let extentBytes: Int
+  private let wakeSliceBytes: Int
   private var random: SplitMix64
   /// The hashes of the relocation entries that have been applied.
   private var relocations: Set<UInt64> = []
@@ -79,6 +80,8 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
     cleaning.bytesPerSecond = isSlow ? Self.lowCleaningRate : 64 << 20
     cleaning.interval = .milliseconds(random.pick([20, 200]))
     squeeze = seed.isMultiple(of: 3) ? MemorySqueeze() : nil
+    // With the smallest slice, entries are applied between any two steps of `BlockedReaders`.
+    wakeSliceBytes = seed.isMultiple(of: 2) ? 1 : BlockedReaders.defaultSliceBytes
     self.random = random
   }
 
@@ -95,7 +98,7 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
     if squeeze != nil { configuration.options.stateBytesMax = 1 << 30 }
     let usage = squeeze?.makeUsage(for: configuration.id) ?? KeyspaceUsage()
     return Node(
-      KeyspaceMachine(usage: usage, extentBytes: extentBytes),
+      KeyspaceMachine(usage: usage, extentBytes: extentBytes, wakeSliceBytes: wakeSliceBytes),
       codec: CommandCodec(command: codec, output: nil),
       configuration: configuration)
   }
