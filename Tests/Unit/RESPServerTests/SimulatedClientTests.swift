@@ -52,11 +52,12 @@ import Testing
     // With two of the three nodes down, no leader can be elected.
     cluster.kill(others[1])
     cluster.advance(by: .seconds(10))
-    try client.writeInbound(ByteBuffer(string: "SET a 2\r\n"))
+    let late = try connect(to: others[0])
+    try late.writeInbound(ByteBuffer(string: "SET a 2\r\n"))
     cluster.advance(by: .seconds(2))
-    #expect(try readReplies(client) == "", "the request should still be waiting for a leader")
+    #expect(try readReplies(late) == "", "the request should still be waiting for a leader")
     cluster.advance(by: .seconds(2))
-    #expect(try readReplies(client).hasPrefix("-CLUSTERDOWN "))
+    #expect(try readReplies(late).hasPrefix("-CLUSTERDOWN "))
   }
 
   /// The server stops retrying a write once its client disconnects. Otherwise the write could take
