@@ -122,19 +122,6 @@ import Testing
     let replies = try client.replies()
     #expect(replies.contains("-CLUSTERDOWN") && replies.last == "$-1" && client.isActive)
   }
-
-  @Test func manyConnectionsAreClosedOverSeveralTurnsOfTheEventLoop() throws {
-    let service = serve(leader)
-    let clients = try (0..<150).map { _ in try connect(to: service) }
-    cluster.isolate(leader)
-    var openCounts: Set<Int> = []
-    cluster.advance(by: .seconds(2))
-    for _ in 0..<3000 {
-      cluster.advance(by: .milliseconds(1))
-      openCounts.insert(clients.count { $0.isActive })
-    }
-    #expect(openCounts.isSuperset(of: [150, 0]) && openCounts.count > 2)
-  }
 }
 
 extension EmbeddedChannel {

@@ -39,18 +39,9 @@ extension ClientService {
     _ ids: [UInt64]?, for caller: ClientHandler, _ ticket: ConnectionStateMachine.Ticket,
     visit: @escaping (ClientHandler) -> Void, completion: @escaping () -> Void
   ) {
-    func resume(_ remaining: ArraySlice<UInt64>) {
-      var remaining = remaining
-      while let id = remaining.popFirst() {
-        if let handler = clients[id] { visit(handler) }
-        guard turns.isTurnOver else { continue }
-        return turns.enqueue(in: .administration, isFirst: true) { resume(remaining) }
-      }
-      completion()
-    }
     turns.enqueue(in: .administration) { [clients] in
       if caller.isWaiting(for: ticket) {
-        resume((ids.map { Set($0).sorted() } ?? clients.ids)[...])
+        clients.visit(ids.map { Set($0).sorted() } ?? clients.ids, visit, then: completion)
       }
     }
   }

@@ -76,7 +76,7 @@ final class SentinelService: @unchecked Sendable {
     }
   }
 
-  private func announce(_ view: SentinelView, then completion: @escaping @Sendable () -> Void) {
+  private func announce(_ view: SentinelView, then completion: @escaping () -> Void) {
     guard view.master != nil else {
       hasMissedMaster = announced == nil
       return completion()
@@ -86,11 +86,11 @@ final class SentinelService: @unchecked Sendable {
     guard exchange(&hasMissedMaster, with: false) || addresses[0] != addresses[1] else {
       return completion()
     }
-    let publish: @Sendable (ClientHandler) -> Void = { client in
+    func publish(to client: ClientHandler) {
       let events = view.events(since: previous, local: client.localEndpoint)
       let messages = events.flatMap(client.subscriptions.messages)
       if !messages.isEmpty { client.push(.pushes(messages)) }
     }
-    clients.visit(subscribers.sorted()[...], on: host, publish, then: completion)
+    clients.visit(subscribers.sorted(), publish, then: completion)
   }
 }

@@ -1,5 +1,6 @@
 import NIOCore
 import RaftLog
+import RaftTransport
 import Synchronization
 
 /// Tracks the open connections and enforces their shared memory budget.
@@ -11,6 +12,7 @@ import Synchronization
 /// Use the registry only on its event loop, unless a method says otherwise.
 final class ClientRegistry: @unchecked Sendable {
   let memoryBytesMax: Int
+  private let turns: TurnScheduler
   private var handlers: [UInt64: ClientHandler] = [:]
   private var lastID: UInt64 = 0
   private let chargedBytes = Atomic(0)
@@ -32,16 +34,15 @@ final class ClientRegistry: @unchecked Sendable {
   /// The number of connections accepted since startup.
   var acceptedCount: UInt64 { lastID }
   var ids: [UInt64] { handlers.keys.sorted() }
-  var all: [ClientHandler] { handlers.values.sorted { $0.id < $1.id } }
 
   /// The memory of all clients' requests and replies.
   var memoryBytes: Int { chargedBytes.load(ordering: .relaxed) }
   /// The totals since startup that `INFO` reports.
   var traffic = (inputBytes: 0, outputBytes: 0, rejectedConnections: 0)
 
-  private static let visitsPerTurnMax = 64
-
-  init(memoryBytesMax: Int) { self.memoryBytesMax = memoryBytesMax }
+  init(memoryBytesMax: Int, _ turns: TurnScheduler) {
+    (self.memoryBytesMax, self.turns) = (memoryBytesMax, turns)
+  }
 
   func nextID() -> UInt64 {
     lastID += 1
@@ -63,19 +64,21 @@ final class ClientRegistry: @unchecked Sendable {
     completeShutdownIfDrained()
   }
 
-  /// Calls `body` for each of the clients `ids`, by default all, that is still connected, and then
-  /// `completion`. Pauses after every few clients, so that thousands do not hold the event loop.
+  /// Calls `body` for each of the clients `ids` that is still connected when it is reached, and then
+  /// `completion`. This can take many turns, which go before those of waiting `CLIENT` commands.
   func visit(
-    _ ids: ArraySlice<UInt64>? = nil, on host: any NodeHost,
-    _ body: @escaping @Sendable (ClientHandler) -> Void,
-    then completion: @escaping @Sendable () -> Void
+    _ ids: [UInt64], _ body: @escaping (ClientHandler) -> Void,
+    then completion: @escaping () -> Void
   ) {
-    let ids = ids ?? handlers.keys.sorted()[...]
-    for id in ids.prefix(Self.visitsPerTurnMax) { handlers[id].map(body) }
-    guard ids.count > Self.visitsPerTurnMax else { return completion() }
-    host.execute(at: host.now + .milliseconds(1)) { [self] in
-      visit(ids.dropFirst(Self.visitsPerTurnMax), on: host, body, then: completion)
+    var remaining = ids[...]
+    func resume() {
+      while let id = remaining.popFirst() {
+        if let handler = handlers[id] { body(handler) }
+        if turns.isTurnOver { return turns.enqueue(in: .administration, isFirst: true, resume) }
+      }
+      completion()
     }
+    resume()
   }
 
   private func updateGuarantee() {
@@ -109,12 +112,12 @@ final class ClientRegistry: @unchecked Sendable {
   // MARK: Shutdown
 
   /// Closes each connection after it has processed the requests already received.
-  func beginShutdown(on host: any NodeHost) {
+  func beginShutdown() {
     isShuttingDown = true
-    visit(on: host, { $0.drainAndClose() }, then: completeShutdownIfDrained)
+    visit(ids, { $0.drainAndClose() }, then: completeShutdownIfDrained)
   }
 
-  func disconnectAll() { for handler in all { handler.disconnect() } }
+  func disconnectAll() { visit(ids, { $0.disconnect() }, then: completeShutdownIfDrained) }
 
   private func completeShutdownIfDrained() {
     if isShuttingDown, handlers.isEmpty { completeShutdown() }

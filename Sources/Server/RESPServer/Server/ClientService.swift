@@ -44,7 +44,7 @@ package final class ClientService: Sendable {
     options.maxmemory = log.configuration.options.stateBytesMax
     (self.log, self.host, self.options, self.logger) = (log, host, options, logger)
     startedAt = host.now
-    clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax)
+    clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax, self.turns)
     sentinel = SentinelService(log, on: host, options, clients)
     admission = WriteAdmission(log, self.turns, logger: logger)
     blockTimeouts = BlockTimeouts(log, self.turns)
@@ -62,7 +62,7 @@ package final class ClientService: Sendable {
     guard log.outcome == nil else { return }
     host.execute(at: host.now + .milliseconds(250)) { [self] in
       guard let outage = log.runtime.outage else { return watchForOutage() }
-      clients.visit(on: host, { $0.handle(outage) }, then: watchForOutage)
+      clients.visit(clients.ids, { $0.handle(outage) }, then: watchForOutage)
     }
   }
 

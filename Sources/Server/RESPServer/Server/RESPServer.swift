@@ -110,7 +110,7 @@ package final class RESPServer: Service, @unchecked Sendable {
       // For as long as this node leads, the other nodes send Sentinel clients to it.
       service.log.runtime.resign { [self] in
         listener?.close(promise: nil)
-        service.clients.beginShutdown(on: host)
+        service.clients.beginShutdown()
         host.execute(at: host.now + Self.shutdownGracePeriod) { [service] in
           service.clients.disconnectAll()
         }
