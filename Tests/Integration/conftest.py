@@ -39,6 +39,12 @@ def positive(text):
     return int(text)
 
 
+def fraction(text):
+    if not 0.001 <= float(text) <= 1:
+        raise argparse.ArgumentTypeError(f"expected a number from 0.001 to 1, got '{text}'")
+    return float(text)
+
+
 def pytest_addoption(parser):
     add = parser.getgroup("raftlog").addoption
     add("--extended", action="store_true", help="also run the extended tests")
@@ -46,6 +52,8 @@ def pytest_addoption(parser):
     add("--rounds", type=positive, help="number of rounds in the kill and pause tests")
     add("--soak-minutes", type=float, default=20, help="duration of the soak test")
     add("--soak-faults", metavar="A,B+C", help="run only these rounds of the soak test")
+    add("--worst-cases", type=re.compile, metavar="REGEX", help="run only the matching worst cases")
+    add("--worst-scale", type=fraction, default=1, help="size of the worst cases, from 0.001 to 1")
     add("--seed", type=positive, default=random.randrange(1, 1 << 30), help="random by default")
 
 
