@@ -160,6 +160,15 @@ import Testing
     }
   }
 
+  @Test mutating func clientCannotReadMoreThanTenThousandStreams() throws {
+    func read(_ count: Int) -> String {
+      "XREAD STREAMS" + String(repeating: " 0", count: 2 * count)
+    }
+    #expect(shell.run(read(10_000)) == "*-1")
+    #expect(shell.run(read(10_001)).contains("10001 streams (limit 10000)"))
+    #expect(try shell.apply([.command(Shell.arguments(read(10_001)))]) == ["*-1"])
+  }
+
   @Test mutating func namesWithALongCommonPrefixAreOrdered() throws {
     let names = (6...18).flatMap { count in
       ["", "a", "b", "ba"].map { String(repeating: "b", count: count) + $0 }

@@ -21,7 +21,9 @@ package struct Arguments: ~Escapable {
   /// The most keywords that match in a client request. Options can be repeated, and matching them
   /// is too slow for a request that consists of nothing else.
   static let keywordsMax = 1024
-  var hasTooManyKeywords: Bool { keywordCount >= Self.keywordsMax && !parsed.isEmpty }
+  var hasTooManyKeywords: Bool { keywordCount >= Self.keywordsMax && isFromClient }
+  /// Limits apply only to clients, because a committed entry must always parse.
+  var isFromClient: Bool { !parsed.isEmpty }
 
   /// The location of the next argument.
   private struct Cursor {

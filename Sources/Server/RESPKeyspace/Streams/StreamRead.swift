@@ -27,6 +27,8 @@ package struct StreamRead: Hashable, Sendable {
   /// The size of the bodies after which a read returns no more records. The client continues with
   /// another read.
   static let bodyBytesMax = 64 << 20
+  /// A read that blocks or delivers visits all of its streams on the state machine lane.
+  private static let sourcesMax = 10_000
 
   package var sources: [Source] = []
   /// The consumer of an `XREADGROUP`.
@@ -56,6 +58,11 @@ extension StreamRead {
       } else {
         throw .syntax
       }
+    }
+    guard arguments.remaining <= 2 * Self.sourcesMax || !arguments.isFromClient else {
+      throw CommandError(
+        "ERR the read names \(arguments.remaining / 2) streams (limit \(Self.sourcesMax)); split it"
+      )
     }
     let rest = arguments.rest
     guard rest.count.isMultiple(of: 2) else {
