@@ -25,9 +25,15 @@ package final class ReadPacer: ChannelDuplexHandler {
     (self.turns, self.queue) = (turns, queue)
   }
 
-  /// The most input to pass on at once. It is less for connections that anyone can open and that
-  /// process all of their input immediately.
-  private var pieceBytes: Int { queue == .clients || queue == .members ? 64 << 10 : 4 << 10 }
+  /// The most input to pass on at once. A Redis connection can pause within its input, but the
+  /// others process all of it immediately.
+  private var pieceBytes: Int {
+    switch queue {
+    case .clients: 64 << 10
+    case .members: 16 << 10
+    default: 4 << 10
+    }
+  }
 
   package func handlerAdded(context: ChannelHandlerContext) {
     limitReads(of: context.channel, count: 1, bytes: queue == .http ? pieceBytes : 64 << 10)
