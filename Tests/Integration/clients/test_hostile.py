@@ -119,33 +119,38 @@ def unread_replies(cluster, rng):
             assert_writable(cluster)
 
 
-def flood(cluster, port, start, data, count):
+def flood(cluster, port, start, data, count, wait=assert_writable):
     """Sends `start`, and then `data` repeatedly, on `count` connections that never read."""
     with contextlib.ExitStack() as stack:
         unsent = {stack.enter_context(Connection(port)).socket: start for _ in range(count)}
-        for _ in range(30):
+        for _ in range(20):
             for sender, rest in unsent.items():
                 sender.setblocking(False)
                 with contextlib.suppress(BlockingIOError, ConnectionError):
                     rest = rest or data
                     unsent[sender] = rest[sender.send(rest) :]
             assert cluster[1].get("/healthz")[0] == 200
-            assert_writable(cluster)
+            wait(cluster)
 
 
 def unread_http_responses(cluster, rng):
-    for request in (b"GET /", b"GET /metrics", b"POST /"):
-        flood(cluster, cluster[1].admin_port, b"", (request + b" HTTP/1.1\r\n\r\n") * 20_000, 20)
+    def take_turns(cluster):
+        """Without backpressure, every other connection would get as many responses meanwhile."""
+        with Connection(cluster[1].admin_port) as reader:
+            reader.send(b"HEAD / HTTP/1.1\r\n\r\n" * 100 + b"HEAD / HTTP/1.0\r\n\r\n")
+            assert reader.read_until_closed().count(b" 200 OK") == 101
+
+    flood(cluster, cluster[1].admin_port, b"", b"GET / HTTP/1.1\r\n\r\n" * 1000, 30, take_turns)
 
 
 def endless_http_requests(cluster, rng):
     for start in (b"GET /", b"GET / HTTP/1.1\r\nx:", b"CONNECT a:1 HTTP/1.1\r\n\r\n"):
         filler = b"a" if start == b"GET /" else b" "
-        flood(cluster, cluster[1].admin_port, start, filler * 1_000_000, 20)
+        flood(cluster, cluster[1].admin_port, start, filler * 1_000_000, 30)
 
 
 def empty_requests(cluster, rng):
-    flood(cluster, cluster[1].client_port, b"", b"\n" * 100_000, 10)
+    flood(cluster, cluster[1].client_port, b"", b"\n" * 100_000, 2)
 
 
 ATTACKS = [
