@@ -122,16 +122,15 @@ def timeouts_do_not_lose_delivered_records(cluster, stack):
 
 
 def deleting_the_stream_or_the_group_unblocks_consumers(cluster, stack):
-    no_key = "^UNBLOCKED the stream key no longer exists$"
-    no_group = "^NOGROUP the consumer group this client was blocked on no longer exists$"
+    no_group = "^NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GROUP option$"
     node = cluster.follower()
     reader = block(stack, node, "XREAD", "BLOCK", 0, "STREAMS", "s", "$")
     for command, error in [
         ("XGROUP DESTROY s g", no_group),
-        ("DEL s", no_key),
-        ("FLUSHALL", no_key),
-        ("PEXPIRE s 1", no_key),
-        ("SET s text", no_key),
+        ("DEL s", no_group),
+        ("FLUSHALL", no_group),
+        ("PEXPIRE s 1", no_group),
+        ("SET s text", "^WRONGTYPE"),
     ]:
         consumers = [block(stack, node, *read_group(name, "BLOCK", 0)) for name in "ab"]
         cluster.leader().call(*command.split())

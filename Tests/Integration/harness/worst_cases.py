@@ -334,7 +334,7 @@ BLOCKED = [
     ),
     on_follower(broadcast),
     blocked(
-        "groups x XREADGROUP GROUP g# c BLOCK 0 STREAMS fan >", "DEL fan", ":1", woken="-UNBLOCKED"
+        "groups x XREADGROUP GROUP g# c BLOCK 0 STREAMS fan >", "DEL fan", ":1", woken="-NOGROUP"
     ),
 ]
 

@@ -140,8 +140,7 @@ import Testing
     let streams = try makeStreams()
     let consumers = try block((0..<10).map { "XREADGROUP GROUP g \($0) BLOCK 0 \(streams)" })
     try call([removal])
-    let code = removal.hasPrefix("XGROUP") ? "-NOGROUP" : "-UNBLOCKED"
-    #expect(try consumers.map(replies).allSatisfy { $0.hasPrefix(code) })
+    #expect(try consumers.map(replies).allSatisfy { $0.hasPrefix("-NOGROUP") })
   }
 
   @Test func eachReaderTimesOutAtItsOwnDeadline() throws {

@@ -1,4 +1,4 @@
-package import RESPCodec
+import RESPCodec
 
 extension StreamRead {
   /// An upper bound on the memory that an `XREADGROUP` adds to the keyspace.
@@ -15,8 +15,8 @@ extension Keyspace {
   /// Applies an `XREADGROUP`, without blocking.
   mutating func apply(_ read: StreamRead) throws(CommandError) -> Reply {
     let consumer = read.consumer!
-    for source in read.sources where try !hasGroup(consumer.group, in: source.key) {
-      throw .noKeyOrGroup(source.key, consumer.group, suffix: " in XREADGROUP with GROUP option")
+    for source in read.sources {
+      if let error = readError(forGroup: consumer.group, in: source.key) { throw error }
     }
     var (found, bytesMax) = ([Reply.Pair](), StreamRead.bodyBytesMax)
     for source in read.sources {
@@ -76,11 +76,11 @@ extension Keyspace {
     }
   }
 
-  /// Returns the error for a blocked consumer whose group has been removed.
-  package func missingGroupReply(for key: [UInt8]) -> Reply {
-    (try? hasStream(key)) == true
-      ? .error("NOGROUP the consumer group this client was blocked on no longer exists")
-      : .error("UNBLOCKED the stream key no longer exists")
+  /// Returns the error of an `XREADGROUP` that names a missing group, or `nil` if the group exists.
+  /// As in Redis 8, a blocked consumer gets the same error when its group is removed.
+  package func readError(forGroup name: MemberName, in key: [UInt8]) -> CommandError? {
+    guard let exists = try? hasGroup(name, in: key) else { return .wrongType }
+    return exists ? nil : .noKeyOrGroup(key, name, suffix: " in XREADGROUP with GROUP option")
   }
 }
 

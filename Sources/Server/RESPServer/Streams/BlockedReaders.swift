@@ -241,9 +241,7 @@ package final class BlockedReaders {
       read.sources.removeAll { keyspace.newestID(in: $0.key) ?? .min <= $0.lastSeenID }
       return .reply(keyspace.execute(.streamRead(read)))
     }
-    guard keyspace.undeliveredCount(in: key, group: group, limit: 1) != nil else {
-      return .reply(keyspace.missingGroupReply(for: key))
-    }
+    if let error = keyspace.readError(forGroup: group, in: key) { return .reply(error.reply) }
     let (target, count) = (Target(key, group), min(read.count ?? .max, Keyspace.deliveriesMax))
     reader.promise = (target, count)
     promised[target, default: 0] += count
