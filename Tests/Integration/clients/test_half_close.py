@@ -55,4 +55,3 @@ def test_half_closed_connection_gets_the_available_replies(cluster, monkeypatch,
             monkeypatch.setenv(f"RAFTLOG_TLS_{name}", file)
         cluster.client_options = {"ssl": True, "ssl_ca_certs": "ca.pem"}
     cluster.start().retry_on_election(check)
-    cluster.stop()

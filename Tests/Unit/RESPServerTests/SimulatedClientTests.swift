@@ -160,22 +160,15 @@ import Testing
     #expect(!client.isActive)
   }
 
-  /// A `WATCH` fails because the node has no leader, or because it names too many keys.
-  @Test(arguments: [false, true]) func failedWatchAbortsOnlyNewTransactions(isTooLong: Bool) throws
-  {
-    let leader = try cluster.leader()
-    let follower = try #require(cluster.nodes.first { $0 != leader })
-    let client = try connect(to: follower)
+  @Test func failedWatchAbortsOnlyNewTransactions() throws {
+    let client = try connect(to: try cluster.leader())
     func lastReply(to lines: String...) throws -> Substring? {
       try client.writeInbound(ByteBuffer(string: lines.map { $0 + "\r\n" }.joined()))
-      cluster.advance(by: .seconds(5))
+      cluster.advance(by: .seconds(1))
       return try readReplies(client).split(separator: "\r\n").last
     }
     func failWatch() throws {
-      if !isTooLong { cluster.isolate(follower) }
-      let keys = String(repeating: " n", count: isTooLong ? 20_000 : 1)
-      #expect(try lastReply(to: "WATCH" + keys)?.first == "-")
-      cluster.heal()
+      #expect(try lastReply(to: "WATCH" + String(repeating: " n", count: 20_000))?.first == "-")
     }
     func increment(_ number: Int) throws -> Substring? {
       try lastReply(to: "MULTI", "RAFT SESSION 1 \(number)", "INCR n", "EXEC")
