@@ -156,6 +156,10 @@ struct Shell {
   }
 
   static func arguments(_ line: String) -> [[UInt8]] {
+    // The parser limits the length of an inline command, so use it only for quotes.
+    guard line.utf8.contains(where: "\"'".utf8.contains) else {
+      return line.utf8.split(separator: UInt8(ascii: " ")).map(Array.init)
+    }
     var parser = RequestParser()
     var consumed = 0
     let input = Array((line + "\n").utf8)
