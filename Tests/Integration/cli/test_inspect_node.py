@@ -139,3 +139,10 @@ def test_running_node_has_findings_only_if_it_is_damaged(cluster):
     overwrite(node.log.segments()[0], FIRST_FRAME + 40, b"HARM")
     [summary] = select(walinspect("explain", "--json", node.log), type="summary", findings=1)
     assert summary["command"].startswith("raftlog scrub ")
+
+
+def test_salvage_reports_trimmed_entries_whose_snapshot_is_lost(member):
+    for snapshot in member.log.path.glob("snapshot-*"):
+        snapshot.unlink()
+    result = walinspect("salvage", member.log, "--to", "saved", status=Exit.CORRUPT)
+    assert has_line(result.stderr, r"missing: entries 1-\d+$")

@@ -61,3 +61,62 @@ def test_member_entries_before_a_lost_write_stay_readable(cluster):
     assert len(damaged) == len(intact) - 1 and set(damaged) < set(intact)
     [(lost, _)] = set(intact) - set(damaged)
     assert node.log.read("--to", lost - 1, "--json").records[-1]["index"] == lost - 1
+
+
+def replace_and_lose(log, number):
+    """Appends an entry, replaces it with another, and zeroes every trace of the replacement."""
+    old, new = f"old {number}", f"new {number}"
+    log.append([old])
+    raftlog("truncate", "--data", log, "--after", len(log.read().lines) - 1)
+    log.append([new])
+    segment = log.find(old.encode())[0]
+    start, end = page_of(log, old.encode()) + PAGE, page_of(log, new.encode()) + PAGE
+    return lambda size=end - start: overwrite(segment, start, bytes(size))
+
+
+def check_doubted(log, stale, *accepted):
+    assert "may be stale" in walinspect("salvage", log, "--to", "-", status=Exit.CORRUPT).stderr
+    assert walinspect("diff", log, log, status=None).status != Exit.OK
+    assert dict(statuses(log))[stale] != "live"
+    refusal = walinspect("repair", "--apply", log, *accepted, status=Exit.CORRUPT).stderr
+    assert "keep a possibly stale version" in refusal
+
+
+def test_accepting_a_later_loss_does_not_confirm_stale_entries(log):
+    lose = replace_and_lose(log, 1)
+    for line in ("second", "third", "fourth"):
+        log.append([line])
+    lose()
+    overwrite(log.segments()[0], page_of(log, b"third"), bytes(PAGE))
+    check_doubted(log, 1, "--accept-loss", "3-4")
+
+
+def test_segment_without_footer_or_manifest_is_doubted(log):
+    log.append([FILLER])
+    lose = replace_and_lose(log, 2)
+    segment = tear_tail(log, b"new 2")
+    log.append(["last"])
+    lose(segment.stat().st_size - page_of(log, b"old 2") - PAGE)
+    for manifest in log.path.glob("MANIFEST-?"):
+        manifest.unlink()
+    check_doubted(log, 2)
+
+
+def test_salvage_doubts_an_ended_segment_while_a_writer_runs(log):
+    log.append([FILLER])
+    lose = replace_and_lose(log, 2)
+    tear_tail(log, b"new 2")
+    log.append(["last"])
+    lose()
+    log.writer().send("live")
+    assert "may be stale" in walinspect("salvage", log, "--to", "-", status=Exit.CORRUPT).stderr
+
+
+def test_repair_does_not_restore_entries_that_readers_omit(log):
+    log.append(["kept", "deleted"])
+    raftlog("truncate", "--data", log, "--after", 1)
+    segment, start = log.segments()[0], page_of(log, b"deleted") + PAGE
+    overwrite(segment, start, bytes(segment.stat().st_size - start))
+    assert log.read(status=Exit.CORRUPT).lines == ["kept"]
+    walinspect("repair", "--apply", log, "--accept-loss", "2-")
+    assert log.read().lines == ["kept"]

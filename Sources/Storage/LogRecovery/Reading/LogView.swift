@@ -138,7 +138,7 @@ public struct LogView: Sendable {
   /// A lost frame may have recorded a truncation, so readable entries before it may be stale. Such
   /// entries are still passed to `visit`. After reading their segment, this method reports them as
   /// damage, by calling `onDamage` or by throwing. It also reports a pending loss record of a cluster
-  /// member as damage, before it reads anything.
+  /// member as damage, after the entries.
   ///
   /// - Parameters:
   ///   - from: The first index to read. Defaults to the start of the log. Compacted entries are
@@ -153,7 +153,14 @@ public struct LogView: Sendable {
     from: LogIndex = 1, to: LogIndex = .max, onDamage: ((LogError) -> Void)? = nil,
     into visit: ([Entry]) throws -> Bool
   ) throws {
+    try read(from: from, to: to, onDamage: onDamage, into: visit)
     if let loss = diagnosis.pendingLoss { try Self.report(loss, to: onDamage) }
+  }
+
+  private func read(
+    from: LogIndex, to: LogIndex, onDamage: ((LogError) -> Void)?,
+    into visit: ([Entry]) throws -> Bool
+  ) throws {
     var next = max(from, firstIndex)
     let end = min(to, lastIndex)
     for var segment in segments where segment.lastIndex >= next && segment.record.firstIndex <= end

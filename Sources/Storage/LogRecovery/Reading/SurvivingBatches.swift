@@ -11,8 +11,9 @@ package struct SurvivingBatches {
   /// The batches that still have entries in the log, followed by those in an ambiguous tail. Their
   /// payloads may be corrupt.
   private(set) var locations: [BatchLocation] = []
-  /// The entries in `locations` that no checksum proves current; see `CurrentBatches`.
-  private(set) var possiblyReplaced: ClosedRange<LogIndex>?
+  /// The entries in `locations` that no checksum proves current (see `CurrentBatches`). A range
+  /// ends at each lost frame.
+  private(set) var possiblyReplaced: [ClosedRange<LogIndex>] = []
   /// Each element states that the frames through `ordinal` have no current entries after `index`.
   /// Both values are in ascending order once the initializer has returned.
   private var truncations: [(ordinal: UInt32, index: LogIndex)] = []
@@ -50,12 +51,12 @@ package struct SurvivingBatches {
     // A frame that does not follow from the valid prefix says nothing about the log.
     let misplaced = scan?.breaks.first.flatMap { $0.shape == .outOfOrder ? $0.offset : nil }
     var lost = scan?.breaks.filter { $0.truncatedThrough != nil && $0.offset < tailOffset } ?? []
-    var (tail, storedTerms, chainStart) = ([BatchLocation](), [TermRun](), 0)
+    var (tail, storedTerms, chainStarts) = ([BatchLocation](), [TermRun](), [Int]())
     // A frame in a newer format may change the meaning of all later frames.
     let limit = isTailAmbiguous == false ? tailOffset : scan?.unsupported?.offset
     var frames = try SurvivingFrames(file, header: header, limit: limit ?? record.end?.offset)
     while let item = try frames.next() {
-      if item.followsUnknownFrame, item.offset < tailOffset { chainStart = item.offset }
+      if item.followsUnknownFrame, item.offset < tailOffset { chainStarts.append(item.offset) }
       guard item.offset != misplaced else { continue }
       guard item.offset < tailOffset else {
         if let index = item.frame.truncateAfter { tail.clamp(to: index) }
@@ -83,12 +84,23 @@ package struct SurvivingBatches {
       truncations[i].index = min(truncations[i].index, truncations[i + 1].index)
     }
     locations = locations.compactMap(current)
-    let proven = record.end == nil && index.isEmpty ? nil : Set(index.map(\.offset))
-    let unproven = locations.filter { !(proven?.contains($0.offset) ?? ($0.offset >= chainStart)) }
-    if let first = unproven.first, let last = unproven.last, first.firstIndex <= last.lastIndex {
-      possiblyReplaced = first.firstIndex...last.lastIndex
+    // Without an index, only the unbroken chain of frames at the end of the log counts as proof.
+    let indexed = record.end == nil && index.isEmpty ? nil : Set(index.map(\.offset))
+    let chainStart = segment.isLast ? chainStarts.last ?? 0 : .max
+    let unproven = locations.filter {
+      !(indexed?.contains($0.offset) ?? ($0.offset >= chainStart))
+        || $0.lastIndex >= segment.possiblyReplacedFrom
     }
+    possiblyReplaced = Self.ranges(of: unproven, splitAt: chainStarts)
     locations += tail
+  }
+
+  /// Returns the indexes of `batches`, with one range for those between two of the byte `offsets`.
+  private static func ranges(of batches: [BatchLocation], splitAt offsets: [Int])
+    -> [ClosedRange<LogIndex>]
+  {
+    Dictionary(grouping: batches) { batch in offsets.partitioningIndex { $0 > batch.offset } }
+      .values.map { $0[0].firstIndex...max($0[0].firstIndex, $0[$0.count - 1].lastIndex) }
   }
 
   /// Records a frame's entries and the truncations that it shows. Returns the terms of the entries.

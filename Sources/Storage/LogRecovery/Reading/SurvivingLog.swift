@@ -15,6 +15,11 @@ package struct SurvivingLog {
     var indices: RangeSet<LogIndex>
     /// The index after which a newer segment shows that the log was truncated or continued.
     var lastIndex = LogIndex.max
+    /// The first index of a newer segment that is empty. A truncation may have created that segment.
+    var possiblyReplacedFrom = LogIndex.max
+
+    /// Whether no newer segment continues the log.
+    var isLast: Bool { indices.ranges.last?.upperBound == .max }
   }
 
   private let diagnosis: Diagnosis
@@ -48,11 +53,18 @@ package struct SurvivingLog {
     // Segment names sort in the order of creation.
     let files = evidence.unlistedFiles.sorted { $0.file.name < $1.file.name }
     let group = state?.group ?? files.lazy.compactMap(\.scan).first?.header.group
-    for file in files where file.content != .empty && file.content != .redundantCopy {
+    for file in files where file.content != .redundantCopy {
       guard let scan = file.scan, scan.header.group == group,
         let name = SegmentName(file.file.name), name.sequence > state?.active?.sequence ?? 0
       else { continue }
       let header = scan.header
+      if file.content == .empty {
+        for i in segments.indices where header.purpose == .roll {
+          segments[i].possiblyReplacedFrom = min(
+            segments[i].possiblyReplacedFrom, header.firstIndex)
+        }
+        continue
+      }
       var segment = SegmentEvidence(
         record: SegmentRecord(
           header: header, capacity: file.file.size,
@@ -120,17 +132,28 @@ package struct SurvivingLog {
   fileprivate func possiblyReplaced() throws(StorageError) -> [ClosedRange<LogIndex>] {
     var ranges: [ClosedRange<LogIndex>] = []
     for segment in segments {
-      guard try mayHaveUnprovenEntries(segment), let first = segment.indices.ranges.first?.first,
-        let range = try batches(of: segment.name)?.possiblyReplaced, first <= range.upperBound
-      else { continue }
-      ranges.append(max(first, range.lowerBound)...range.upperBound)
+      do throws(StorageError) {
+        guard try mayHaveUnprovenEntries(segment) else { continue }
+        for range in try batches(of: segment.name)?.possiblyReplaced ?? [] {
+          let provided = segment.indices.intersection(
+            RangeSet(range.lowerBound..<min(range.upperBound, .max - 1) + 1))
+          ranges += provided.ranges.map(ClosedRange.init)
+        }
+      } catch {
+        // A running writer may have trimmed the segment.
+        guard error.isNotFound, diagnosis.evidence.isLive else { throw error }
+      }
     }
     return ranges
   }
 
+  /// Returns false for a segment that need not be read, because it is evidently intact.
   private func mayHaveUnprovenEntries(_ segment: Segment) throws(StorageError) -> Bool {
     let record = segment.evidence.record
-    guard record.end != nil else { return segment.evidence.scan?.framesAfterBreak.isEmpty == false }
+    guard diagnosis.isManifestCurrent else { return true }
+    guard record.end != nil else {
+      return diagnosis.isTailReliable && segment.evidence.scan?.framesAfterBreak.isEmpty == false
+    }
     // In a member's log, the recorded terms identify the replaced entries exactly.
     guard !diagnosis.evidence.isClusterMember else { return false }
     let file = try directory.open(segment.name, .read)
@@ -145,13 +168,14 @@ extension Diagnosis {
   package func possiblyStale(in directory: any StorageDirectory) throws(StorageError)
     -> [ClosedRange<LogIndex>]
   {
-    // A write in progress can look like a lost frame.
-    guard !evidence.isLive || !blockingFindings.isEmpty else { return [] }
     let ranges =
-      try findings.compactMap(\.possiblyTruncated)
-      + SurvivingLog(self, in: directory).possiblyReplaced()
+      try SurvivingLog(self, in: directory).possiblyReplaced()
+      + (isTailReliable ? findings.compactMap(\.possiblyTruncated) : [])
     return Set(ranges).sorted { ($0.lowerBound, $0.upperBound) < ($1.lowerBound, $1.upperBound) }
   }
+
+  /// False if a write in progress may look like a lost frame at the end of the log.
+  fileprivate var isTailReliable: Bool { !evidence.isLive || !blockingFindings.isEmpty }
 
   /// The error for reading a member that has a loss record. Its files are valid, but its log may
   /// have returned to an earlier state, which only a leader can detect.

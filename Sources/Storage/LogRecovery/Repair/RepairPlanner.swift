@@ -333,10 +333,7 @@ struct RepairPlanner {
         link.hasDiscardedTail = true
       }
       link.batches = link.scan?.readableBatches ?? []
-      let isDamaged = scan.breaks.contains {
-        $0.shape != .zeros || $0.resumesAt != nil || limit != nil
-      }
-      if isDamaged,
+      if !link.isSealed,
         let surviving = try SurvivingLog(diagnosis, in: directory).batches(of: link.fileName)
       {
         link.batches = link.batches.compactMap(surviving.current)

@@ -64,10 +64,11 @@ struct ChainLink {
       && scan.end.index == footer.lastIndex && scan.digest == footer.digest
   }
 
-  /// Whether the file has no frames, or is missing and is recorded as having no entries.
+  /// Whether the file never had frames, or is missing and is recorded as having no entries.
   var isEmpty: Bool {
     guard let scan else { return record?.end.map { $0.index < firstIndex } ?? false }
-    return scan.end.ordinal == 0 && scan.breaks.allSatisfy { $0.shape == .zeros }
+    return scan.end.ordinal == 0 && syncedOrdinal == 0
+      && scan.breaks.allSatisfy { $0.shape == .zeros }
       && extent.last < firstIndex
   }
 

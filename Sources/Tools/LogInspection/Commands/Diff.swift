@@ -29,9 +29,9 @@ struct Diff: ParsableCommand {
   func run() throws { try Report.run(format: "walinspect.diff/1", isJSON: json, inspect) }
 
   private func inspect(_ report: Report) throws -> ExitStatus {
-    let logs = try [a, b].map { try Inspection($0).requireReadable() }
-    var left = try FingerprintCursor(logs[0])
-    var right = try FingerprintCursor(logs[1])
+    let logs = try [a, b].map { try Inspection($0) }
+    var left = try FingerprintCursor(logs[0].requireReadable())
+    var right = try FingerprintCursor(logs[1].requireReadable())
     let first = max(left.firstIndex, right.firstIndex)
     let last = min(left.lastIndex, right.lastIndex)
     let common = first <= last ? first...last : nil

@@ -34,9 +34,10 @@ struct Dump: InspectCommand {
     guard history.value == nil else {
       throw CommandFailure(.usage, "--history needs an archive, and \(options.path) is not one")
     }
-    let inspection = try Inspection(options.path).requireReadable()
-    if let loss = inspection.diagnosis.pendingLoss { Output.printDiagnostic(loss.message) }
-    let stale = try inspection.diagnosis.possiblyStale(in: inspection.directory)
+    let original = try Inspection(options.path)
+    let inspection = try original.requireReadable()
+    if let loss = original.diagnosis.pendingLoss { Output.printDiagnostic(loss.message) }
+    let stale = try original.diagnosis.possiblyStale(in: original.directory)
     let progress = ProgressLine("dumping")
     var done = 0
     let total = inspection.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }

@@ -56,8 +56,9 @@ struct Salvage: InspectCommand {
     if to != "-" { try Self.finish(target, name: to) }
     // Also report losses that did not show up as gaps during the read.
     let known = KnownLosses(original)
+    let losses = try Self.lostWithSnapshot(original) + known.losses
     tally.report(
-      Loss.remainder(of: known.losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
+      Loss.remainder(of: losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
     for note in known.notes { Output.printDiagnostic("note: \(note)") }
     tally.possiblyReplaced = try original.diagnosis.possiblyStale(in: original.directory)
     for range in tally.possiblyReplaced {
@@ -67,6 +68,16 @@ struct Salvage: InspectCommand {
     let written = TextFormat.count(tally.entryCount, "entry", "entries")
     Output.printDiagnostic("\(written) written, \(tally.summary(isCertain: isCertain))")
     return tally.missing.isEmpty && tally.possiblyReplaced.isEmpty ? .clean : .corrupt
+  }
+
+  /// Returns the trimmed entries that no valid snapshot covers, and says where to look for them.
+  private static func lostWithSnapshot(_ log: Inspection) throws -> [Loss] {
+    guard !log.isDetached, log.firstIndex > 1 else { return [] }
+    return try Assessment(log, isDeep: false).findings.compactMap { finding in
+      guard finding.verdict == .snapshotLost, let first = finding.firstIndex else { return nil }
+      Output.printDiagnostic("\(finding); `walinspect dump` shows any that are still on disk")
+      return Loss(first: first, last: finding.lastIndex)
+    }
   }
 
   /// Tracks the exported entries and the ranges reported as missing.
