@@ -161,7 +161,10 @@ package struct ReaderOracle {
     var options = LogOptions()
     options.engine = Self.options
     guard let log = try? SegmentedLog.open(disk, options: options, seed: 1) else { return [] }
-    return Self.readAll(log.firstIndex..<log.appendedIndex + 1) { try log.read(from: $0) }
+    // A long read fails if it reaches damage, which would hide the entries before it.
+    return Self.readAll(log.firstIndex..<log.appendedIndex + 1) {
+      try (try? log.read(from: $0)) ?? [log.read($0)]
+    }
   }
 
   private func readAsNode(_ group: UID) throws(SimulationFailure) -> [Fingerprint] {
