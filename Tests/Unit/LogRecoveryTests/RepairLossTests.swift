@@ -209,7 +209,7 @@ private enum InjectedFault: CaseIterable {
       tried += 1
       withMultipleLosses += plan.losses.count > 1 ? 1 : 0
       func isAccepted(_ accepted: [Loss]) throws -> Bool {
-        try planRepair(original.log.disk, .before, accepting: accepted).isAccepted
+        try planRepair(original.log.disk, .before, accepting: accepted + plan.stale).isAccepted
       }
       #expect(!plan.isAccepted && plan.steps.isEmpty, "\(summary)")
       #expect(try isAccepted(plan.losses), "\(summary): \(plan.losses)")

@@ -211,7 +211,8 @@ struct RepairTests {
     if losesManifests(scenario) { try removeManifests(log.disk) }
     let untouched = try log.disk.contents()
     let plan = try repair(log.disk, keep)
-    if !plan.losses.isEmpty {
+    #expect(plan.stale.isEmpty || losesManifests(scenario))
+    if !plan.losses.isEmpty || !plan.stale.isEmpty {
       #expect(!plan.isAccepted && plan.steps.isEmpty)
       #expect(try log.disk.contents() == untouched)
       let accepted = try repair(log.disk, keep, accepting: [Loss(first: 1)])
@@ -396,7 +397,7 @@ struct RepairTests {
     try removeManifests(otherLog.disk)
     try otherLog.disk.flipBit(first.name, at: 40)
     #expect(try repair(otherLog.disk).losses == [Loss(1...4)])
-    #expect(try repair(otherLog.disk, accepting: [Loss(1...4)]).isAccepted)
+    #expect(try repair(otherLog.disk, accepting: [Loss(1...4), Loss(5...7)]).isAccepted)
     try expectWritable(otherLog.disk, preserving: try entries(otherLog.disk))
   }
 
@@ -526,8 +527,9 @@ struct RepairTests {
     let kept = try entries(log.disk)
     #expect(kept.map(\.index) == Array(1...11))
     try removeManifests(log.disk)
-    let plan = try repair(log.disk)
-    #expect(plan.isAccepted && plan.losses.isEmpty)
+    // Without a footer, nothing shows that no frame is missing from the end of the second segment.
+    let plan = try repair(log.disk, accepting: [Loss(5...7)])
+    #expect(plan.isAccepted && plan.losses.isEmpty && plan.stale == [Loss(5...7)])
     let state = try #require(try log.diagnose().evidence.manifest).state
     #expect(state.segments.map(\.uid) == log.state.segments.map(\.uid))
     #expect(state.segments.map(\.end) == log.state.segments.map(\.end))
@@ -588,7 +590,8 @@ struct RepairTests {
       header: SegmentFixture.header(firstIndex: 4, salt: 5, sequence: 9, group: log.state.group))
     let kept = try entries(log.disk)
     try removeManifests(log.disk)
-    #expect(try repair(log.disk).losses.isEmpty)
+    let plan = try repair(log.disk, accepting: [Loss(4...6)])
+    #expect(plan.losses.isEmpty && plan.stale == [Loss(4...6)])
     #expect(try entries(log.disk) == kept && kept.count == 6)
     try expectWritable(log.disk, preserving: kept)
   }
@@ -718,7 +721,9 @@ struct RepairTests {
         firstIndex: 6, salt: 6, sequence: next.header.sequence + 1, group: log.state.group))
     try third.appendEntry()
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.unlistedContinuation])
-    #expect(try repair(log.disk).losses.isEmpty)
+    // The first two segments have neither a footer nor a recorded end.
+    let plan = try repair(log.disk, accepting: [Loss(1...5)])
+    #expect(plan.losses.isEmpty && plan.stale == [Loss(1...5)])
     try expectValidManifest(log.disk)
     let kept = try entries(log.disk)
     #expect(kept.map(\.index) == [1, 2, 3, 4, 5, 6])
