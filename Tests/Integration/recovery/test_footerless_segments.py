@@ -97,8 +97,7 @@ def test_segment_without_footer_or_manifest_is_doubted(log):
     segment = tear_tail(log, b"new 2")
     log.append(["last"])
     lose(segment.stat().st_size - page_of(log, b"old 2") - PAGE)
-    for manifest in log.path.glob("MANIFEST-?"):
-        manifest.unlink()
+    remove_manifests(log)
     check_doubted(log, 2)
 
 
@@ -120,3 +119,27 @@ def test_repair_does_not_restore_entries_that_readers_omit(log):
     assert log.read(status=Exit.CORRUPT).lines == ["kept"]
     walinspect("repair", "--apply", log, "--accept-loss", "2-")
     assert log.read().lines == ["kept"]
+
+
+def remove_manifests(log):
+    for manifest in log.path.glob("MANIFEST-?"):
+        manifest.unlink()
+
+
+def test_diff_and_dump_use_the_watermark_without_a_manifest(log):
+    log.append(["kept", "deleted"])
+    before = log.copy("before")
+    raftlog("truncate", "--data", log, "--after", 1)
+    overwrite(log.segments()[0], page_of(log, b"deleted") + PAGE, bytes(16 * PAGE))
+    remove_manifests(log)
+    walinspect("diff", before, log, status=Exit.CORRUPT)
+    assert dict(statuses(log))[2] != "live"
+
+
+def test_copy_with_a_corrupt_append_is_not_redundant(log):
+    log.append(["first"])
+    tear_tail(log, b"first")
+    log.append(["second", "third"])
+    overwrite(*log.find(b"second"), b"X")
+    remove_manifests(log)
+    assert "would discard" in walinspect("repair", "--apply", log, status=Exit.CORRUPT).stderr

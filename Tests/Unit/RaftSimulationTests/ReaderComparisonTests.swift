@@ -185,6 +185,20 @@ private struct ReplacedLog {
     }
   }
 
+  /// The lost frame replaced entries by as many others, so no index is missing.
+  @Test(arguments: [false, true])
+  func onlyAStandaloneLogIsRepairedAcrossALostReplacement(isMember: Bool) throws {
+    let log = try ReplacedLog(isMember: isMember)
+    var damaged = log.image
+    try #require(log.faults.first { $0.name == "segment 2, frame 3 zeroed" }).apply(&damaged)
+    let disk = SimulatedDisk(damaged.state)
+    var random = SplitMix64(seed: 1)
+    let plan = try? RepairPlan.make(
+      for: Diagnosis(try DirectoryEvidence.collect(disk, depth: .full)), in: disk, accepting: [],
+      keep: .before, using: &random)
+    #expect(isMember ? plan == nil : plan?.stale.isEmpty == false)
+  }
+
   /// Set `RAFTLOG_READERS_EVERY=1` to check all pairs.
   @Test(arguments: [false, true])
   func readersAgreeAfterPairsOfFaults(isMember: Bool) throws {

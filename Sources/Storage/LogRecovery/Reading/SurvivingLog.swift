@@ -53,13 +53,16 @@ package struct SurvivingLog {
     // Segment names sort in the order of creation.
     let files = evidence.unlistedFiles.sorted { $0.file.name < $1.file.name }
     let group = state?.group ?? files.lazy.compactMap(\.scan).first?.header.group
-    for file in files where file.content != .redundantCopy {
+    for file in files {
       guard let scan = file.scan, scan.header.group == group,
         let name = SegmentName(file.file.name), name.sequence > state?.active?.sequence ?? 0
       else { continue }
       let header = scan.header
+      // The watermark shows that the writer used a segment, even if its own frames are lost.
+      let syncedOrdinal = evidence.watermark.durableOrdinal(of: header.uid)
+      if file.content == .redundantCopy, syncedOrdinal == 0 { continue }
       if file.content == .empty {
-        for i in segments.indices where header.purpose == .roll {
+        for i in segments.indices {
           segments[i].possiblyReplacedFrom = min(
             segments[i].possiblyReplacedFrom, header.firstIndex)
         }
@@ -68,14 +71,14 @@ package struct SurvivingLog {
       var segment = SegmentEvidence(
         record: SegmentRecord(
           header: header, capacity: file.file.size,
-          durableThrough: evidence.watermark.durableOrdinal(of: header.uid)), isActive: true)
+          durableThrough: syncedOrdinal), isActive: true)
       segment.scan = scan
       // A segment that the writer has used was the end of the log. A copy or a segment from a peer
       // may be incomplete, or in the middle of the log, so it takes over only what it contains.
       let isLocal = name.sequence == header.sequence
       let isRolled = isLocal && header.purpose == .roll
       let taken =
-        isRolled || isLocal && scan.hasAppendedFrames
+        isRolled || isLocal && (scan.hasAppendedFrames || syncedOrdinal > 0)
         ? RangeSet(header.firstIndex..<LogIndex.max)
         : RangeSet(scan.readableBatches.map { $0.firstIndex..<$0.lastIndex + 1 })
       for i in segments.indices {

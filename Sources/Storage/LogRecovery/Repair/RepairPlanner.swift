@@ -103,6 +103,13 @@ struct RepairPlanner {
         stale = Loss.merged(stale + [Loss(max(range.lowerBound, kept.first)...last)])
       }
     }
+    // A leader compares only the last entries, so it would never correct these (Log Matching).
+    guard let range = stale.first, evidence.belongsToNode else { return }
+    throw LogError(
+      .corrupt,
+      "\(evidence.path) was not modified: \(range) may be stale, and a repair could make this node "
+        + "differ from its peers for good; start the node so that it repairs itself, or run "
+        + "`raftlog recover-quorum`")
   }
 
   /// Throws if a counter would be too close to its limit once the repaired log is opened. Opening
@@ -166,7 +173,7 @@ struct RepairPlanner {
   /// The entries may have counted toward a quorum, so the record must be durable before the new
   /// manifest is. If the vote is lost, nothing is written and the member still refuses to open.
   private var lossRecordSteps: [DiskStep] {
-    guard evidence.isClusterMember, rebuildsManifest || !(losses + stale).isEmpty,
+    guard evidence.isClusterMember, rebuildsManifest || !losses.isEmpty,
       var vote = evidence.vote
     else { return [] }
     vote.generation += 1

@@ -244,7 +244,8 @@ struct SegmentChain {
       excluded.append(link)
       return
     }
-    if link.record == nil, !link.isOriginal, let scan = link.scan, !scan.hasAppendedFrames,
+    if link.record == nil, !link.isOriginal, link.syncedOrdinal == 0, let scan = link.scan,
+      !scan.hasAppendedFrames,
       scan.isContained(in: links.compactMap(\.scan), includingAfterBreaks: true), !links.isEmpty
     {
       // This includes segments created by an interrupted repair.

@@ -46,8 +46,10 @@ struct Diff: ParsableCommand {
   private func requireCurrent(_ range: ClosedRange<LogIndex>?, in log: Inspection) throws {
     if let loss = log.diagnosis.pendingLoss { throw loss }
     guard let range else { return }
-    let stale = try log.diagnosis.possiblyStale(in: log.directory).first(where: range.overlaps)
-    guard let warning = stale.map(Finding.truncationWarning) else { return }
+    let stale = try log.possiblyStale().first(where: range.overlaps)
+    guard let warning = stale.map({ Finding.truncationWarning($0.clamped(to: range)) }) else {
+      return
+    }
     throw CommandFailure(
       .corrupt,
       "\(log.path): the readable entries are equal, but \(warning); run `walinspect explain` on it")

@@ -37,7 +37,7 @@ struct Dump: InspectCommand {
     let original = try Inspection(options.path)
     let inspection = try original.requireReadable()
     if let loss = original.diagnosis.pendingLoss { Output.printDiagnostic(loss.message) }
-    let stale = try original.diagnosis.possiblyStale(in: original.directory)
+    let stale = try original.possiblyStale()
     let progress = ProgressLine("dumping")
     var done = 0
     let total = inspection.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }

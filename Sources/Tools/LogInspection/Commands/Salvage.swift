@@ -64,6 +64,9 @@ struct Salvage: InspectCommand {
     for range in tally.possiblyReplaced {
       Output.printDiagnostic("note: \(Finding.truncationWarning(range))")
     }
+    if original.isDetached {
+      Output.printDiagnostic("note: only the directory shows if later segments replace any entries")
+    }
     let isCertain = known.notes.isEmpty && original.diagnosis.isManifestCurrent
     let written = TextFormat.count(tally.entryCount, "entry", "entries")
     Output.printDiagnostic("\(written) written, \(tally.summary(isCertain: isCertain))")

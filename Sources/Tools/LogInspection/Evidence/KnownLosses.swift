@@ -76,3 +76,13 @@ extension Loss {
     }
   }
 }
+
+extension Inspection {
+  /// Returns the entries of `effective` that may have been replaced. A reconstruction uses less
+  /// evidence than a repair, so the entries that a repair would give up count as well.
+  func possiblyStale() throws -> [ClosedRange<LogIndex>] {
+    let losses = effective.isReconstructed ? KnownLosses(self).losses : []
+    return try diagnosis.possiblyStale(in: directory)
+      + losses.map { $0.first...max($0.first, $0.last ?? .max) }
+  }
+}

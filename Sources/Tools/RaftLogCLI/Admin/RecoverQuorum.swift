@@ -171,6 +171,9 @@ struct RecoverQuorum: RaftlogCommand {
       """)
     for finding in recovery.survivor.findings { print("finding             \(finding)") }
     for range in recovery.unreadable { print("unreadable          \(range)") }
+    if let loss = recovery.survivor.log.diagnosis.pendingLoss {
+      print("warning             \(loss.message)")
+    }
     for range in stale { print("warning             \(Finding.truncationWarning(range))") }
     if let loss = recovery.retainedLoss {
       print("loss to accept      retained \(loss), because the last of them is unreadable")
