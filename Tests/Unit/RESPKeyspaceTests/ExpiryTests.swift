@@ -126,7 +126,8 @@ import Testing
   @Test(arguments: [
     ("k", "SET k v KEEPTTL", true), ("k", "PERSIST k", true), ("k", "@ 5000", true),
     ("k", "FLUSHALL", true), ("m", "SET m v\nDEL m", true), ("m", "SET m v\nFLUSHALL", true),
-    ("m", "SET m v PXAT 1", true), ("s", "XADD s MAXLEN 0 1 f v", true),
+    ("m", "SET m v PXAT 1", false), ("k", "SET k v PXAT 1", true),
+    ("s", "XADD s MAXLEN 0 1 f v", true),
     ("k", "SET k v NX", false), ("k", "INCR k", false), ("k", "@ 4999", false),
     ("m", "DEL m k", false), ("m", "FLUSHALL", false), ("s", "XGROUP DESTROY s g", false),
     ("s", "XTRIM s MAXLEN 0", false), ("s", "XSETID s 5", true),

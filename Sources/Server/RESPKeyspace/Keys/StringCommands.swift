@@ -77,8 +77,11 @@ extension Keyspace {
       case .equal(let expected): try string(key) == expected
       }
     guard shouldSet else { return old }
-    set(key, to: value, deadline: deadline)
-    if deadline != 0, deadline <= clock { remove(key) }
+    // A value that has already expired does not change a missing key, as `WATCH` can observe.
+    // Entries before version 4 created the key first, and must replay alike.
+    let isExpired = deadline != 0 && deadline <= clock
+    if !isExpired || !limitsWork { set(key, to: value, deadline: deadline) }
+    if isExpired { remove(key) }
     return options.returnsOldValue ? old : .ok
   }
 
