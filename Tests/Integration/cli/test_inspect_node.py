@@ -141,8 +141,15 @@ def test_running_node_has_findings_only_if_it_is_damaged(cluster):
     assert summary["command"].startswith("raftlog scrub ")
 
 
-def test_salvage_reports_trimmed_entries_whose_snapshot_is_lost(member):
-    for snapshot in member.log.path.glob("snapshot-*"):
+def test_salvage_reports_trimmed_entries_whose_snapshot_is_lost(cluster):
+    node = cluster.start("--keep-entries", 1, size=1)[1]
+    for value in range(3):
+        node.call("SET", "key", value)
+        node.call("RAFT", "SNAPSHOT")
+    node.stop()
+    walinspect("salvage", node.log, "--to", "intact")
+    for snapshot in node.log.path.glob("snapshot-*"):
         snapshot.unlink()
-    result = walinspect("salvage", member.log, "--to", "saved", status=Exit.CORRUPT)
+    overwrite(node.log.segments()[0], FIRST_FRAME, bytes(4096))
+    result = walinspect("salvage", node.log, "--to", "saved", status=Exit.CORRUPT)
     assert has_line(result.stderr, r"missing: entries 1-\d+$")

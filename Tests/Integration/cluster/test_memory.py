@@ -161,7 +161,9 @@ def test_fragmentation_cannot_exhaust_memory(cluster):
     # The remaining values separate gaps that are too small for the values of the next round.
     for size in (500, 4000, 32_000, 250_000, 2_000_000, 3_000_000):
         keys = fill_with(size)
-        node.call("DEL", "absent", *(key for i, key in enumerate(keys) if i % 8))
+        unwanted = [key for i, key in enumerate(keys) if i % 8]
+        for first in range(0, len(unwanted), 50_000):
+            node.call("DEL", *unwanted[first : first + 50_000])
         # A snapshot needs memory too.
         node.call("RAFT", "SNAPSHOT")
     node.call("FLUSHALL")
