@@ -83,9 +83,9 @@ final class SentinelService: @unchecked Sendable {
     }
     let previous = exchange(&announced, with: view) ?? view
     let addresses = [previous, view].map { $0.masterAddress(local: nil) ?? ("", 0) }
-    guard exchange(&hasMissedMaster, with: false) || addresses[0] != addresses[1] else {
-      return completion()
-    }
+    // This node may have stood in for a leader whose address it had not learned yet.
+    let hasChanged = addresses[0] != addresses[1] || previous.status?.leader != view.status?.leader
+    guard exchange(&hasMissedMaster, with: false) || hasChanged else { return completion() }
     func publish(to client: ClientHandler) {
       let events = view.events(since: previous, local: client.localEndpoint)
       let messages = events.flatMap(client.subscriptions.messages)

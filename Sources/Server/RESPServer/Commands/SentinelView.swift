@@ -53,13 +53,13 @@ struct SentinelView: Sendable {
   }
 
   /// The events that announce a change of the master. As in Redis Sentinel, the old master is then
-  /// reported as a replica of the new one, which is the only event that node-redis notices.
+  /// reported as a replica of the new one, which is the only event that node-redis notices. Both
+  /// addresses are the same if this node does not know which master its clients last saw.
   func events(since previous: SentinelView, local: Address?) -> [SentinelSubscriptions.Event] {
     guard let old = previous.masterAddress(local: local), let new = masterAddress(local: local)
     else { return [] }
     let (from, to) = ("\(old.host) \(old.port)", "\(new.host) \(new.port)")
     let change = ("+switch-master", "\(serviceName) \(from) \(to)")
-    guard old != new else { return [change] }
     let name = PeerAddress.text(host: old.host, port: old.port)
     return [change, ("+slave", "slave \(name) \(from) @ \(serviceName) \(to)")]
   }
