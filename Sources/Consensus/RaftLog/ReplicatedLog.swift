@@ -197,13 +197,9 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   private func perform(_ name: String, _ command: RetentionCommand, fence: Term?)
     async throws(ReplicatedLogError)
   {
-    let options = ProposalOptions(fence: fence, kind: .retention)
     try await request(name) { (runtime) throws(ReplicatedLogError) in
       do throws(ReplicatedLogError) {
-        try await Promise<Void, ReplicatedLogError>.awaiting { reply in
-          unsafe runtime.perform(
-            command.encoded, options: options, for: ProposalWaiter<Void> { reply.complete($0) })
-        }
+        _ = try await runtime.perform(.retention(command), fence: fence)
       } catch {
         // The command has no output, so it is sufficient that it is committed.
         guard error.code == .unknownOutput else { throw error }

@@ -128,6 +128,17 @@ package final class NodeHandle: Sendable {
     dispatcher.perform(command, options: options, for: waiter)
   }
 
+  /// Proposes a control entry, and returns its index once this node has applied it.
+  package func perform(_ entry: ControlEntry, fence: Term? = nil) async throws(ReplicatedLogError)
+    -> LogIndex
+  {
+    try await Promise.awaiting { reply in
+      dispatcher.perform(
+        entry.encoded, options: entry.options(fence: fence),
+        for: ProposalWaiter<LogIndex> { reply.complete($0) })
+    }
+  }
+
   // MARK: Reads
 
   /// Attempts a linearizable read. `waiter` must be a `ReadWaiter<Machine>`, where `Machine` is the

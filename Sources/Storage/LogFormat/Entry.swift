@@ -16,8 +16,8 @@ public struct EntryKind: RawRepresentable, Hashable, Sendable {
   public static let noop = EntryKind(rawValue: 2)
   /// A cluster configuration (Raft dissertation, chapter 4).
   public static let configuration = EntryKind(rawValue: 3)
-  /// A trim, a retention policy or a timestamp of a replicated log.
-  public static let retention = EntryKind(rawValue: 4)
+  /// An entry that a cluster appends for itself, such as a trim or a change of version.
+  public static let control = EntryKind(rawValue: 4)
 }
 
 extension EntryKind: CustomStringConvertible {
@@ -27,7 +27,7 @@ extension EntryKind: CustomStringConvertible {
     case .data: "data"
     case .noop: "noop"
     case .configuration: "configuration"
-    case .retention: "retention"
+    case .control: "control"
     default: "kind-\(rawValue)"
     }
   }

@@ -129,7 +129,7 @@ import Testing
     builder.append(Bytes("entry").span, kind: kind, term: 0)
     var proposal = Proposal(id: RequestID(rawValue: 1), count: 1, bytes: 0)
     proposal.expectedLastIndex = index
-    proposal.freesSpace = kind == .retention
+    proposal.freesSpace = kind == .control
     let request = ProposeRequest(proposal: proposal, boot: Boot(counter: 1, random: 2), sequence: 1)
     let packet = Packet(
       Envelope(from: 1, to: 2, term: 5, .propose(request)),
@@ -138,11 +138,11 @@ import Testing
     return if case .propose(let decoded) = message { decoded.proposal } else { nil }
   }
 
-  @Test(arguments: [nil, 0, 7, .max] as [LogIndex?], [EntryKind.data, .retention])
+  @Test(arguments: [nil, 0, 7, .max] as [LogIndex?], [EntryKind.data, .control])
   func forwardedProposalKeepsConditionAndKind(_ index: LogIndex?, _ kind: EntryKind) throws {
     let proposal = try #require(try forward(kind, ifLastIndexIs: index))
     #expect(proposal.expectedLastIndex == index && proposal.kind == kind)
-    #expect(proposal.freesSpace == (kind == .retention))
+    #expect(proposal.freesSpace == (kind == .control))
   }
 
   @Test(arguments: [EntryKind.noop, .configuration, EntryKind(rawValue: 200)])

@@ -43,7 +43,7 @@ import Testing
 
   @Test func conditionIgnoresRetentionEntries() {
     applyNoop()
-    #expect(node.propose(ifLastIndexIs: nil, kind: .retention) == nil)
+    #expect(node.propose(ifLastIndexIs: nil, kind: .control) == nil)
     #expect(node.propose(ifLastIndexIs: 2) == nil)
   }
 }

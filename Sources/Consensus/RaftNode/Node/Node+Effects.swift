@@ -122,7 +122,9 @@ extension Node {
         try PayloadBatch(packet.batches[0], rewriting: rewriteForwarded)
       }
       return entries.map { [encoded($0, slice)] } ?? []
-    case (.noop, _): return [encoded(PayloadBatch([noopPayload], kind: .noop), slice)]
+    case (.noop, _):
+      let opening = slice.first == recoveredLastIndex + 1 ? openingPayload : nil
+      return [encoded(PayloadBatch([opening ?? noopPayload], kind: .noop), slice)]
     case (.configuration(let configuration), _):
       return [encoded(PayloadBatch([configuration.encoded], kind: .configuration), slice)]
     case (.received, .packet(let packet)):

@@ -50,6 +50,10 @@ package struct Node: ~Copyable {
   let recoveredLastIndex: LogIndex
   /// See `NodeOptions.noopPayload`.
   let noopPayload: Bytes
+  /// Replaces `noopPayload` in a no-op entry that directly follows the recovered log, as that of a
+  /// cluster's first leader does. It is applied before any new command or linearizable read. The
+  /// driver sets this before the first step.
+  package var openingPayload: Bytes?
   /// See `NodeOptions.rewriteForwarded`.
   let rewriteForwarded: (@Sendable (Bytes) -> Bytes)?
   /// Events to pass to the core after the effects of its current step have been executed.

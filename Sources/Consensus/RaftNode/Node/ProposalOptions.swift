@@ -8,7 +8,6 @@ package struct ProposalOptions: Hashable, Sendable {
   package var kind: EntryKind
   package var freesSpace: Bool
 
-  /// Creates options. Retention commands always count as freeing space.
   package init(
     fence: Term? = nil, expectedLastIndex: LogIndex? = nil, kind: EntryKind = .data,
     freesSpace: Bool = false
@@ -16,6 +15,6 @@ package struct ProposalOptions: Hashable, Sendable {
     self.fence = fence
     self.expectedLastIndex = expectedLastIndex
     self.kind = kind
-    self.freesSpace = freesSpace || kind.rawValue == EntryKind.retention.rawValue
+    self.freesSpace = freesSpace
   }
 }

@@ -177,7 +177,7 @@ struct PacketReader: ~Escapable {
         .inconsistent, "proposal has \(bytes) bytes (limit \(Layout.entryBytesMax))")
     }
     let kind = try batch.rows()[0].kind
-    guard kind == .data || kind == .retention else {
+    guard kind == .data || kind == .control else {
       throw FormatError(.inconsistent, "a follower cannot propose entries of kind \(kind)")
     }
     var proposal = Proposal(

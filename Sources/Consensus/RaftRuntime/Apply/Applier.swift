@@ -41,7 +41,9 @@ package final class Applier: @unchecked Sendable {
     applied = try mutate { state in
       try state.open(group: group, incarnation: incarnation) {
         guard let snapshot, snapshot.info.position.index > 0 else { return nil }
-        return (snapshot.info.position.index, try kind.open(snapshot.stateReader).reader)
+        var reader = StateReader(snapshot.stateReader)
+        _ = try StateHeader(from: &reader, expecting: kind)
+        return (snapshot.info.position.index, reader)
       }
     }
     if let snapshot { try restore(snapshot) }
@@ -79,15 +81,44 @@ package final class Applier: @unchecked Sendable {
       let index = entry.index
       startedIndex.store(index, ordering: .relaxed)
       let proposer = index <= lastAwaitedIndex ? proposers.removeValue(forKey: index) : nil
-      if index == 1, entry.kind == .noop { try kind.validate(firstEntry: entry.payload) }
       do {
-        try state.apply(entry, for: proposer)
+        if entry.kind == .data {
+          try state.apply(entry, for: proposer)
+        } else {
+          try applyInternal(entry, to: state, for: proposer)
+        }
       } catch {
         proposer?.fail(.outputUnknown(at: index).adding(error))
         throw StateError(description: "cannot apply entry \(index): \(error)")
       }
     }
     applied = stored.indices.upperBound
+  }
+
+  /// Applies the control entries in an entry that is not the application's. Its proposer, if any,
+  /// must be a `ProposalWaiter<LogIndex>`.
+  @inline(never)
+  private func applyInternal(
+    _ entry: Entry, to state: any ReplicaState, for proposer: AnyProposalWaiter?
+  ) throws {
+    if entry.kind == .noop, entry.index == 1 { try kind.validate(entry.payload.first, of: "log") }
+    let controls: [ControlEntry] =
+      switch entry.kind {
+      case .control: [try ControlEntry(decoding: entry.payload)]
+      case .noop: try [ControlEntry](inNoop: entry.payload)
+      default: []
+      }
+    // A control entry finds the effects of exactly the entries before it, even in a database.
+    if !controls.isEmpty { try state.finishBatch(at: entry.index - 1) }
+    for control in controls { try apply(control, at: entry.index, to: state) }
+    unsafe proposer?.succeed(unchecked: entry.index)
+  }
+
+  private func apply(_ entry: ControlEntry, at index: LogIndex, to state: any ReplicaState) throws {
+    switch entry {
+    case .retention(let command): state.apply(command, at: index)
+    case .version(let version): state.control.version = max(state.control.version, version)
+    }
   }
 
   package func restore(_ snapshot: SnapshotFile) throws {
@@ -97,8 +128,9 @@ package final class Applier: @unchecked Sendable {
     // entry.
     guard index > applied else { return }
     applied = try mutate { state in
-      let (reader, isLegacy) = try kind.open(snapshot.stateReader)
-      return try state.restore(from: reader, at: index, isLegacy: isLegacy)
+      var reader = StateReader(snapshot.stateReader)
+      state.control = try StateHeader(from: &reader, expecting: kind).control
+      return try state.restore(from: reader, at: index)
     }
     // Fail the proposers whose entries the snapshot covers. This node did not apply those entries,
     // so it has no outputs for them.
@@ -109,9 +141,9 @@ package final class Applier: @unchecked Sendable {
   /// Captures the state for a snapshot.
   package func capture() throws -> (AppliedState, StateCapture) {
     guard let state else { throw StateMachineUnavailable() }
-    let capture = try state.capture()
-    let write: StateCapture = { [kind] writer in
-      try kind.writePrefix(to: &writer)
+    let (header, capture) = (StateHeader(of: state), try state.capture())
+    let write: StateCapture = { writer in
+      try header.write(to: &writer)
       try capture(&writer)
     }
     return (state.summary(at: applied), write)

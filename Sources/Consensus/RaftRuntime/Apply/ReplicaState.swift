@@ -8,6 +8,11 @@ package import LogStorage
 /// one generic class creates both the state and its waiters.
 package protocol ReplicaState: AnyObject, Sendable {
   var kind: ReplicaKind { get }
+  /// The highest version that the program supports.
+  var supportedVersion: Int { get }
+  /// `Applier` changes this between batches, and before it restores a snapshot. A state with a
+  /// checkpoint saves and loads it there.
+  var control: ControlState { get set }
   /// The type of the state machine, if its commands contain the leader's time.
   var timestamping: (any LeaderTimestamped.Type)? { get }
 
@@ -17,9 +22,10 @@ package protocol ReplicaState: AnyObject, Sendable {
   func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?) throws
     -> LogIndex
 
-  /// Applies an entry of any kind. Unless this method throws, the state must complete `proposer` by
-  /// the end of the batch.
+  /// Applies a data entry. Unless this method throws, the state must complete `proposer` by the end
+  /// of the batch.
   func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws
+  func apply(_ command: RetentionCommand, at index: LogIndex)
   /// Applies entries that have no proposers without decoding them, or returns `false` if the state
   /// needs their payloads.
   func applyWithoutPayloads(_ stored: StoredBatch) throws -> Bool
@@ -36,12 +42,12 @@ package protocol ReplicaState: AnyObject, Sendable {
   func capture() throws -> StateCapture
 
   /// Restores a snapshot that ends at `index`, and returns the index of the state's last entry.
-  ///
-  /// `isLegacy` is true for a snapshot from before format 1.2, which has only application data.
-  func restore(from reader: StateReader, at index: LogIndex, isLegacy: Bool) throws -> LogIndex
+  func restore(from reader: StateReader, at index: LogIndex) throws -> LogIndex
 }
 
 extension ReplicaState {
+  package var supportedVersion: Int { 1 }
+  package func apply(_ command: RetentionCommand, at index: LogIndex) {}
   package var timestamping: (any LeaderTimestamped.Type)? { nil }
   package func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?)
     -> LogIndex

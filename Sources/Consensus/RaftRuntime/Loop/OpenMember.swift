@@ -70,6 +70,12 @@ final class OpenMember: @unchecked Sendable {
     set { stepper.node.archiveHold = newValue }
   }
 
+  /// See `Node.openingPayload`.
+  var openingPayload: Bytes? {
+    get { node.openingPayload }
+    set { stepper.node.openingPayload = newValue }
+  }
+
   /// Passes an event to the node and returns its effects.
   func step(_ event: consuming NodeEvent, at now: Duration) -> [NodeEffect] {
     stepper.step(event, at: now)

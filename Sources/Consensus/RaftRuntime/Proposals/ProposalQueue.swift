@@ -31,6 +31,14 @@ package final class ProposalQueue: Sendable {
       self.reply = reply
       bytes = payloads.reduce(0) { $0 + $1.count + Layout.tableRow }
     }
+
+    /// Creates a request for one or more control entries of the same case.
+    init(
+      _ entries: [ControlEntry], fence: Term?, reply: @escaping @Sendable (RequestOutcome) -> Void
+    ) {
+      self.init(
+        payloads: entries.map(\.encoded), options: entries[0].options(fence: fence), reply: reply)
+    }
   }
 
   /// The callback and entry count of one proposal in a batch.

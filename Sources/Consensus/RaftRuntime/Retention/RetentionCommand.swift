@@ -1,8 +1,8 @@
 package import LogBuffers
 package import LogFormat
 
-/// The payload of an entry of kind `retention`: the number of the case (u8, from 1), followed by
-/// its two values (u64 each). Times are in milliseconds.
+/// The value of `ControlEntry.retention`: the number of the case (u8, from 1), followed by its two
+/// values (u64 each). Times are in milliseconds.
 package enum RetentionCommand: Hashable, Sendable {
   /// Moves the start of the retained range forward.
   ///

@@ -45,8 +45,7 @@ final class RetentionEnforcer: @unchecked Sendable {
     let commands = state.dueCommands(at: host.wallClockMilliseconds, segments: segments)
     guard !commands.isEmpty else { return }
     awaitedIndex = .max
-    let options = ProposalOptions(fence: member.node.term, kind: .retention)
-    let item = ProposalQueue.Item(payloads: commands.map(\.encoded), options: options) {
+    let item = ProposalQueue.Item(commands.map(ControlEntry.retention), fence: member.node.term) {
       [self] outcome in
       host.execute { [self] in awaitedIndex = (try? outcome.result.get().index) ?? 0 }
     }

@@ -5,19 +5,20 @@ package import LogStorage
 /// Maintains the `RetentionState` of a plain replicated log, which is all that its snapshots
 /// contain. Its proposers and readers receive `Void`.
 package final class RetentionReplica: ReplicaState, @unchecked Sendable {
+  package var control = ControlState()
   private var state = RetentionState()
 
   package init() {}
 
   package var kind: ReplicaKind { .log }
 
-  package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
-    switch entry.kind {
-    case .data: state.append(entry.index...entry.index)
-    case .retention: state.apply(try RetentionCommand(decoding: entry.payload), at: entry.index)
-    default: break
-    }
+  package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) {
+    state.append(entry.index...entry.index)
     unsafe proposer?.succeed(unchecked: ())
+  }
+
+  package func apply(_ command: RetentionCommand, at index: LogIndex) {
+    state.apply(command, at: index)
   }
 
   package func applyWithoutPayloads(_ stored: StoredBatch) throws -> Bool {
@@ -36,9 +37,7 @@ package final class RetentionReplica: ReplicaState, @unchecked Sendable {
     { [state] in try $0.write(state.encoded) }
   }
 
-  package func restore(from reader: StateReader, at index: LogIndex, isLegacy: Bool) throws
-    -> LogIndex
-  {
+  package func restore(from reader: StateReader, at index: LogIndex) throws -> LogIndex {
     var reader = reader
     state = try RetentionState(decoding: reader.readAll())
     return index

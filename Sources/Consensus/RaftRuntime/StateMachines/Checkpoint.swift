@@ -35,36 +35,44 @@ public struct Checkpoint: Sendable {
     self.rows = rows
   }
 
-  // Row 0 contains the version (u8), the group ID, the index (u64) and the number of keys that were
-  // ever inserted (u64). The other rows are a ring buffer of `IdempotencyTable.Record`.
-  private static let version: UInt8 = 1
+  // Row 0 contains the format (u8), the group ID, the index (u64), the number of keys that were
+  // ever inserted (u64) and the `ControlState`. The other rows are a ring buffer of
+  // `IdempotencyTable.Record`.
+  private static let format: UInt8 = 2
 
-  init(group: UID, index: LogIndex, keyCount: Int, records: [IdempotencyTable.Record]) {
-    var header = ByteWriter(capacity: 33)
-    header.u8(Self.version)
+  init(
+    group: UID, index: LogIndex, control: ControlState, keyCount: Int,
+    records: [IdempotencyTable.Record]
+  ) {
+    var header = ByteWriter(capacity: 64)
+    header.u8(Self.format)
     header.uid(group)
     header.u64(index)
     header.u64(UInt64(keyCount))
+    control.write(to: &header)
     rows =
       [Row(id: 0, value: header.finish())]
       + records.map { Row(id: 1 + $0.sequence % IdempotencyTable.keysMax, value: $0.encoded) }
   }
 
-  func decode() throws -> (group: UID, index: LogIndex, keys: IdempotencyTable) {
+  func decode() throws -> (
+    group: UID, index: LogIndex, control: ControlState, keys: IdempotencyTable
+  ) {
     let headers = rows.filter { $0.id == 0 }
-    guard headers.count == 1, let header = headers.first?.value, header.first == Self.version else {
+    guard headers.count == 1, let header = headers.first?.value, header.first == Self.format else {
       throw StateError(
-        description: "checkpoint row 0 is missing, duplicated or not of version \(Self.version); "
+        description: "checkpoint row 0 is missing, duplicated or not of format \(Self.format); "
           + "save every checkpoint row under its ID, and load all of them")
     }
     do {
       var reader = ByteReader(header.span)
       try reader.skip(1)
       let (group, index, count) = (try reader.uid(), try reader.counter(), try reader.counter())
+      let control = try ControlState(from: &reader)
       let records = try rows.filter { $0.id != 0 }.map {
         try IdempotencyTable.Record(decoding: $0.value)
       }
-      return (group, index, try IdempotencyTable(records, insertedCount: Int(count)))
+      return (group, index, control, try IdempotencyTable(records, insertedCount: Int(count)))
     } catch let error as FormatError {
       throw StateError(
         description: "a checkpoint row is corrupt (\(error.message)); store the values as binary "

@@ -8,6 +8,7 @@ package import LogStorage
 /// machine's data.
 package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unchecked Sendable {
   private var machine: Machine
+  package var control = ControlState()
   private var keys = IdempotencyTable()
   private let codec: CommandCodec<Machine.Command, Machine.Output>
   private let snapshotBytes =
@@ -19,12 +20,12 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
   }
 
   package var kind: ReplicaKind { .inMemory }
+  package var supportedVersion: Int { Machine.supportedVersion }
   package var timestamping: (any LeaderTimestamped.Type)? {
     Machine.self as? any LeaderTimestamped.Type
   }
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
-    guard entry.kind == .data else { return }
     var context = CommandContext(index: entry.index, term: entry.term)
     if CommandEnvelope.hasMagic(entry.payload) {
       return try apply(CommandEnvelope(decoding: entry.payload), context, for: proposer)
@@ -66,12 +67,10 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
     }
   }
 
-  package func restore(from reader: StateReader, at index: LogIndex, isLegacy: Bool) throws
-    -> LogIndex
-  {
+  package func restore(from reader: StateReader, at index: LogIndex) throws -> LogIndex {
     var reader = reader
     var records: [IdempotencyTable.Record] = []
-    while !isLegacy, let record = try reader.readRecord(), !record.isEmpty {
+    while let record = try reader.readRecord(), !record.isEmpty {
       records.append(try IdempotencyTable.Record(decoding: record))
     }
     keys = try IdempotencyTable(records, insertedCount: records.last.map { $0.sequence + 1 } ?? 0)

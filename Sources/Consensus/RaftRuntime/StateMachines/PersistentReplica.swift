@@ -9,7 +9,7 @@ import Synchronization
 /// A snapshot contains the group ID in the database's checkpoint, and then the database.
 ///
 /// Invariants:
-/// - Between batches, `keys` equals the idempotency table in the database.
+/// - Between batches, `control` and `keys` equal the checkpoint in the database.
 /// - A proposer completes only after the transaction that contains its command has committed.
 package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaState,
   @unchecked Sendable
@@ -28,6 +28,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   /// The state that `CommandBatch.checkpoint` accesses, possibly on another thread.
   private struct Transaction {
     let index: LogIndex
+    let control: ControlState
     let keys: IdempotencyTable
     var changes: [IdempotencyTable.Record]?
   }
@@ -36,6 +37,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private let codec: CommandCodec<Machine.Command, Machine.Output>
   private let executor: BlockingExecutor
   private var group = UID(high: 0, low: 0)
+  package var control = ControlState()
   private var keys = IdempotencyTable()
   private var firstRetained: LogIndex?
   private var pending = Pending()
@@ -54,6 +56,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   package var kind: ReplicaKind { .persistent }
+  package var supportedVersion: Int { Machine.supportedVersion }
 
   package func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?)
     throws -> LogIndex
@@ -91,12 +94,11 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       (try await machine.lastCheckpoint(), try await machine.firstRetainedIndex())
     }
     guard let stored = try checkpoint?.decode() else { return nil }
-    (keys, self.firstRetained) = (stored.keys, firstRetained)
+    (control, keys, self.firstRetained) = (stored.control, stored.keys, firstRetained)
     return (stored.group, stored.index)
   }
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
-    guard entry.kind == .data else { return }
     let envelope = CommandEnvelope(decoding: entry.payload)
     let offset = pending.commands.count
     if !envelope.key.isEmpty {
@@ -134,7 +136,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   private func commit(through index: LogIndex) throws -> [Machine.Output] {
-    transaction.withLock { $0 = Transaction(index: index, keys: keys) }
+    transaction.withLock { $0 = Transaction(index: index, control: control, keys: keys) }
     let batch = Batch(elements: pending.commands) { [self, keyed = pending.keyed] outputs in
       try checkpoint(at: index, caching: keyed.map { try? codec.output?.encode(outputs[$0]) })
     }
@@ -152,12 +154,16 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   private func checkpoint(at index: LogIndex, caching outputs: [Bytes?]) throws -> Checkpoint {
     try transaction.withLock { transaction in
-      guard transaction?.index == index, let keys = transaction?.keys else {
+      guard transaction?.index == index, let keys = transaction?.keys,
+        let control = transaction?.control
+      else {
         throw StateError(description: "a checkpoint can be created only while its batch is applied")
       }
       let changes = keys.changes(caching: outputs)
       transaction?.changes = changes
-      return Checkpoint(group: group, index: index, keyCount: keys.insertedCount, records: changes)
+      return Checkpoint(
+        group: group, index: index, control: control, keyCount: keys.insertedCount, records: changes
+      )
     }
   }
 
@@ -183,9 +189,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     }
   }
 
-  package func restore(from reader: StateReader, at index: LogIndex, isLegacy: Bool) throws
-    -> LogIndex
-  {
+  package func restore(from reader: StateReader, at index: LogIndex) throws -> LogIndex {
     // This thread does not access the reader while the task does.
     nonisolated(unsafe) var reader = reader
     let origin = try unsafe reader.readGroup()

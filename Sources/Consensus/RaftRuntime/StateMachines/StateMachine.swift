@@ -10,6 +10,10 @@ public protocol StateMachineProtocol: SendableMetatype {
   /// The result of a command, which `ReplicatedStateMachine.perform` returns to its caller.
   associatedtype Output: Sendable
 
+  /// The highest version of the state and its commands that this program supports, from 1. The
+  /// default is 1.
+  static var supportedVersion: Int { get }
+
   /// Returns whether a command only deletes data or releases retained commands.
   ///
   /// While its disks are full, the cluster accepts these commands and rejects all others with
@@ -20,6 +24,9 @@ public protocol StateMachineProtocol: SendableMetatype {
 }
 
 extension StateMachineProtocol {
+  /// Always 1.
+  public static var supportedVersion: Int { 1 }
+
   /// Always `false`, so every command is rejected while the disks are full.
   ///
   /// - Parameter command: The command that is about to be proposed.

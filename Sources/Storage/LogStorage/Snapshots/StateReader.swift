@@ -19,9 +19,19 @@ public struct StateReader {
   private var block = Bytes()
   /// The number of bytes that have not been read yet.
   public private(set) var remaining: Int
+  /// The version of the state machine that was active when the snapshot was taken. It is 1 in a
+  /// standalone log.
+  public package(set) var version = 1
+  /// The supported version of the program that wrote the snapshot. It is at least `version`.
+  package var writerVersion = 1
 
   /// Creates a reader for a state in memory, such as the result of `StateWriter.bytes(of:)`.
-  public init(_ state: Bytes) {
+  ///
+  /// - Parameters:
+  ///   - state: The contents of the snapshot.
+  ///   - version: The version of the state.
+  public init(_ state: Bytes, version: Int = 1) {
+    (self.version, writerVersion) = (version, version)
     block = state
     remaining = state.count
     nextBlock = { nil }

@@ -33,10 +33,10 @@ struct SnapshotSummary {
   /// so the state counts as a keyspace if every record decodes.
   static func keyspace(in content: SnapshotContent) throws -> KeyspaceSummary? {
     do {
-      let (reader, isLegacy) = try ReplicaKind.inMemory.open(content.state)
-      var state = reader
+      var state = StateReader(content.state)
+      _ = try StateHeader(from: &state, expecting: .inMemory)
       // Skip the idempotency keys, which end with an empty record.
-      while !isLegacy, let key = try state.readRecord(), !key.isEmpty {}
+      while let key = try state.readRecord(), !key.isEmpty {}
       let progress = ProgressLine("counting keys")
       let total = state.remaining
       return try KeyspaceSummary {

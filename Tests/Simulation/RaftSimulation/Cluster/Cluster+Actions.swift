@@ -68,7 +68,7 @@ extension Cluster {
     let term = member.observation.term
     var options = ProposalOptions(fence: isFenced ? term - min(term, bits >> 52 & 1) : nil)
     if let retention = plan.retention, (bits >> 16 & 0xFFFF) % retention.trimEvery == 0 {
-      options.kind = .retention
+      options.kind = .control
     }
     // Make one proposal in eight conditional. Either guess can be right or wrong.
     if bits >> 53 & 7 == 0 {

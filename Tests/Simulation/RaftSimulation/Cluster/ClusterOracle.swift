@@ -257,7 +257,7 @@ struct ClusterOracle {
   }
 
   private mutating func checkProposal(_ entry: Entry) {
-    let isProposed = entry.kind == .data || entry.kind == .retention
+    let isProposed = entry.kind == .data || entry.kind == .control
     let tag = isProposed ? try? ProposalTag(of: entry.payload) : nil
     if let tag, let options = proposalOptions.removeValue(forKey: tag) {
       if entry.kind != options.kind {

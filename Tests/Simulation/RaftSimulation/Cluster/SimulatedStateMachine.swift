@@ -5,7 +5,7 @@ import RaftNode
 
 /// A state machine whose state is a running hash of all applied entries.
 ///
-/// If it retains entries, each entry of kind `retention` is a trim.
+/// If it retains entries, each entry of kind `control` is a trim.
 struct SimulatedStateMachine: Hashable, Sendable {
   var applied: LogIndex = 0
   var chainHash: UInt64 = 0
@@ -22,7 +22,7 @@ struct SimulatedStateMachine: Hashable, Sendable {
         << 56)
     chainHash = mixed.next()
     if entry.kind == .data { lastDataIndex = applied }
-    if entry.kind == .retention, let retention, let first = firstRetained {
+    if entry.kind == .control, let retention, let first = firstRetained {
       let kept = min(applied, chainHash % retention.entriesKeptMax)
       firstRetained = max(first, applied + 1 - kept)
     }

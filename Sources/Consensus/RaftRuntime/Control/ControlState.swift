@@ -1,0 +1,30 @@
+import LogBuffers
+import LogFormat
+
+/// The replicated state that control entries build, in every kind of replica.
+///
+/// It is stored in the header of each snapshot and in row 0 of each checkpoint.
+package struct ControlState: Hashable, Sendable {
+  /// The active version. It never falls.
+  package var version = 1
+
+  package init() {}
+
+  init(from reader: inout ByteReader) throws(FormatError) { version = try reader.version() }
+
+  func write(to writer: inout ByteWriter) { writer.version(version) }
+}
+
+extension ByteReader {
+  /// Reads a version of a state machine (u32).
+  @_lifetime(self: copy self)
+  mutating func version() throws(FormatError) -> Int {
+    let version = try u32()
+    guard version > 0 else { throw FormatError(.outOfRange, "0 is not a valid version") }
+    return Int(version)
+  }
+}
+
+extension ByteWriter {
+  mutating func version(_ version: Int) { u32(UInt32(version)) }
+}
