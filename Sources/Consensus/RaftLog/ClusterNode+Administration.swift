@@ -24,7 +24,10 @@ extension ClusterNode {
 
   // MARK: Membership
 
-  /// Adds a node that becomes a voter once it has caught up. Call this on the leader.
+  /// Adds a node that becomes a voter once it has applied the log. Call this on the leader.
+  ///
+  /// Until then, `status()` lists the node as `joining`, and it counts toward no quorum. If its
+  /// state machine fails or hangs, it stays so until it is repaired or removed.
   ///
   /// The new node must be running with `NodeConfiguration.join` set to members of this cluster.
   /// If the node is already a member and `old` is `nil`, only its address is updated.
@@ -64,7 +67,7 @@ extension ClusterNode {
     }
   }
 
-  /// Makes a learner a voter once it has caught up. Call this on the leader.
+  /// Makes a learner a voter once it has applied the log. Call this on the leader.
   ///
   /// - Parameter learner: The ID of the learner.
   /// - Returns: The position of the committed configuration entry that requests the promotion. The
@@ -94,12 +97,14 @@ extension ClusterNode {
 
   /// Changes several members at once. Call this on the leader.
   ///
-  /// Unlike `add`, this method does not contact new members to verify their identity.
+  /// Unlike `add`, this method does not contact new members to verify their identity. A node that
+  /// the change makes a voter must be a learner, and has five seconds to apply the current log.
   ///
   /// - Parameter change: The change to propose.
   /// - Returns: The position of the committed configuration entry.
-  /// - Throws: `notLeader` on a follower. `invalidRequest` if the change is invalid or another
-  ///   change is pending. `unknownOutcome` if the node cannot determine whether it was committed.
+  /// - Throws: `notLeader` on a follower. `invalidRequest` if the change is invalid, a new voter is
+  ///   behind or another change is pending. `unknownOutcome` if the node cannot determine whether
+  ///   it was committed.
   @discardableResult
   public func change(_ change: MembershipChange) async throws(ReplicatedLogError) -> LogPosition {
     try await request("change") { (runtime) throws(ReplicatedLogError) in

@@ -24,6 +24,12 @@ public struct NodeConfiguration: Sendable {
   /// The path of the node's data directory, which is created if it does not exist. Keep other
   /// files, such as a database, outside of it.
   public var directory: String
+  /// The name of the cluster, of 1 to 255 bytes, or `nil` (the default) for none.
+  ///
+  /// A new data directory stores the name, which then never changes. The node refuses a directory
+  /// or a peer with any other name, including none. Give each cluster of an application its own
+  /// name, so that a node that is given the wrong directory cannot serve another cluster's log.
+  public var clusterName: String?
   /// The `HOST:PORT` address of each initial member, at which the other members reach it. Put an
   /// IPv6 address in brackets.
   ///
@@ -141,10 +147,22 @@ public struct NodeConfiguration: Sendable {
       throw invalid("the node has a listen address but no members; add the address for its peers")
     }
     result.node = options
+    result.node.clusterName = try clusterName.map(ClusterName.init(validating:))
     result.archive = archive
     result.leaderTimeout = clampedTimeout
     result.stallTimeout = min(stallTimeout, .seconds(Int32.max))
     return result
+  }
+}
+
+extension ClusterName {
+  package init(validating text: String) throws(NodeError) {
+    guard let name = ClusterName(text) else {
+      throw NodeError(
+        code: .invalidOptions,
+        message: "invalid cluster name \(text.debugDescription); use \(Self.requirement)")
+    }
+    self = name
   }
 }
 

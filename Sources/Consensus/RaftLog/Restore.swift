@@ -18,6 +18,9 @@ public struct Restore: Sendable {
   public var id: NodeID = 1
   /// The address, as `host:port`, at which future peers can reach that node.
   public var address = "127.0.0.1:7001"
+  /// The `NodeConfiguration.clusterName` with which that node will run. An archive does not record
+  /// the name of its cluster.
+  public var clusterName: String?
   /// A command for the state machine to apply after the restored entries.
   package var finalCommand: Bytes?
 
@@ -40,7 +43,7 @@ public struct Restore: Sendable {
   ///   - progress: Called on another thread with the completed fraction, from 0 through 1.
   /// - Returns: The new group ID.
   /// - Throws: `ArchiveError`, with `nearestIndex` if `index` cannot be restored. `LogError` or
-  ///   `StorageError` if the directory cannot be written.
+  ///   `StorageError` if the directory cannot be written. `NodeError` if `clusterName` is invalid.
   @discardableResult
   public func run(
     dataDirectory path: String, progress: @escaping @Sendable (Double) -> Void = { _ in }
@@ -89,12 +92,14 @@ public struct Restore: Sendable {
     seed: UInt64, progress: (Double) -> Void
   ) throws -> UID {
     let snapshot = base.kind == .snapshot ? try archive.snapshot(base) : nil
+    let name = try clusterName.map(ClusterName.init(validating:))
     var options = EngineOptions()
     options.entryBytesMax = Layout.entryBytesMax
     let term = self.catalog.objects.map(\.last.term).max() ?? 0
     var log = try NewLog(
       in: directory, after: base.previous, continuing: (catalog.history.group, index, term),
-      as: catalog.history.isCluster ? (id: id, address: address) : nil, options: options,
+      as: catalog.history.isCluster ? (id: id, address: address, clusterName: name) : nil,
+      options: options,
       seed: seed,
       reporter: StorageReporter(nil))
 

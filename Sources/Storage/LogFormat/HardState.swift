@@ -66,7 +66,9 @@ public struct LossRecord: Hashable, Sendable {
 ///         88    8  term of the loss record
 ///         96   16  upper bound of the loss record: term, index
 ///        112    8  manifest edit number (since version 1.1)
-///        120       zero up to 512
+///        120    1  n: size of the cluster name, or 0
+///        121    n  cluster name, UTF-8
+///                  zero up to 512
 package struct VoteFile: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_4554_4F56_4C52  // "RLVOTE\0\u{1}"
 
@@ -88,12 +90,16 @@ package struct VoteFile: Hashable, Sendable {
   /// The last manifest edit that was durable when a cluster member wrote this file, or 0 if none is
   /// recorded. It exposes manifests that were replaced by older copies.
   package var manifestEdit: UInt64
+  /// The name of the member's cluster, which never changes. It is stored here because a member can
+  /// start without any other file.
+  package var clusterName: ClusterName?
 
   package init(
     generation: UInt64, state: HardState, incarnation: UID, group: UID,
     lossRecord: LossRecord? = nil,
-    isClusterMember: Bool = false, manifestEdit: UInt64 = 0
+    isClusterMember: Bool = false, manifestEdit: UInt64 = 0, clusterName: ClusterName? = nil
   ) {
+    self.clusterName = clusterName
     self.manifestEdit = manifestEdit
     self.lossRecord = lossRecord
     self.isClusterMember = isClusterMember
@@ -106,7 +112,8 @@ package struct VoteFile: Hashable, Sendable {
   package func encoded() -> Bytes {
     var writer = ByteWriter(magic: Self.magic, capacity: Layout.voteFile)
     writer.u16(FormatVersion.major)
-    writer.u16(manifestEdit == 0 ? FormatVersion.minor : FormatVersion.watermarkMinor)
+    let isExtended = manifestEdit > 0 || clusterName != nil
+    writer.u16(isExtended ? FormatVersion.watermarkMinor : FormatVersion.minor)
     writer.u64(generation)
     writer.u64(state.term)
     writer.u64(state.vote ?? 0)
@@ -121,6 +128,7 @@ package struct VoteFile: Hashable, Sendable {
     writer.u64(lossRecord?.upperBound?.term ?? 0)
     writer.u64(lossRecord?.upperBound?.index ?? 0)
     writer.u64(manifestEdit)
+    writer.clusterName(clusterName)
     writer.fill(0, count: Layout.voteFile - writer.count)
     writer.storeChecksum()
     return writer.finish()
@@ -158,6 +166,7 @@ package struct VoteFile: Hashable, Sendable {
     guard major == FormatVersion.major else {
       throw FormatError(.unsupported, "unsupported vote file format version \(major)", at: 12)
     }
+    clusterName = try reader.clusterName()
     guard voteFlag <= 1 else {
       throw FormatError(.inconsistent, "invalid vote flag \(voteFlag)", at: 40)
     }

@@ -49,6 +49,16 @@ struct VoteFileTests {
     #expect(errorCode { try decode(patched(at: 81, with: UInt8(2))) } == .inconsistent)
   }
 
+  @Test func clusterNameRoundTrips() throws {
+    var vote = file(HardState(term: 7, vote: 3))
+    vote.clusterName = try #require(ClusterName(String(repeating: "n", count: 255)))
+    #expect(try decode(vote.encoded()) == vote)
+    // A name of one byte, which is a line feed or is not UTF-8.
+    for bytes: UInt16 in [0x0A01, 0xFF01] {
+      #expect(errorCode { try decode(patched(at: 120, with: bytes)) } == .inconsistent)
+    }
+  }
+
   @Test func voteForNodeZeroDiffersFromNoVote() throws {
     #expect(try decode(file(HardState(term: 7, vote: 0)).encoded()).state.vote == 0)
     #expect(try decode(file(HardState(term: 7)).encoded()).state.vote == nil)

@@ -35,6 +35,7 @@ import Testing
     withTerm.acknowledgedIndex = 34
     withTerm.excludingConfiguration = 56
     withTerm.stateBytesMax = 78
+    withTerm.clusterName = ClusterName("shard é")
     withTerm.isRecipientRolledBack = true
     for hello in [
       hello(), hello(isBootstrapped: false, boots: 1...16), withoutGroup, withTerm, withAddress,
@@ -66,8 +67,8 @@ import Testing
     try registry.admit(
       hello(3, group: UID(high: 0, low: 1), isBootstrapped: false), local: localIdentity)
     var newer = hello()
-    newer.versions = 5...6
-    #expect(throws: HandshakeError.unsupportedVersions(5...6)) {
+    newer.versions = 98...99
+    #expect(throws: HandshakeError.unsupportedVersions(98...99)) {
       try registry.admit(newer, local: localIdentity)
     }
   }

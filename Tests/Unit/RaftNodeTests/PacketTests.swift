@@ -60,7 +60,8 @@ import Testing
     let heartbeat = AppendRequest(
       previous: LogPosition(), commit: 0, epoch: ReplicationEpoch(), sentAt: .seconds(77))
     let timing = HeartbeatTiming(
-      sentAt: .seconds(77), voteLease: .milliseconds(150), writeLatency: .microseconds(3))
+      sentAt: .seconds(77), voteLease: .milliseconds(150), writeLatency: .microseconds(3),
+      applied: 7)
     let chunk = FileChunk(
       file: .snapshot(snapshot), offset: 99, bytes: 5, epoch: epoch, firstContactIndex: 1)
     let segment = SegmentInfo(

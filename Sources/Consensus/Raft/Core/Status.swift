@@ -28,6 +28,9 @@ public struct Status: Hashable, Sendable {
     public var id: NodeID
     /// The highest index known to be durably replicated on the follower.
     public var match: LogIndex
+    /// The last index that the follower has applied, as of its latest periodic heartbeat. It is 0
+    /// until the first report after an election or a restart of the follower.
+    public var applied: LogIndex
     /// The index of the next entry to send.
     public var next: LogIndex
     /// The current replication mode.
@@ -139,6 +142,7 @@ extension Status.Peer {
     isResponsive = progress.lastContact >= cutoff
     id = progress.id
     match = progress.match
+    applied = progress.applied
     next = progress.next
     state =
       switch progress.state {

@@ -92,7 +92,7 @@ struct Follower: ~Copyable {
       reply.timing = HeartbeatTiming(
         sentAt: sentAt,
         voteLease: min(server.voteLeaseDeadline - server.now, ServerState.reportedLeaseMax),
-        writeLatency: server.writes.latency(at: server.now))
+        writeLatency: server.writes.latency(at: server.now), applied: server.log.applied)
     }
     guard request.epoch.boot == server.boot else {
       server.send(.appendReply(reply), to: leader)

@@ -111,9 +111,11 @@ extension Leader {
       var promotion =
         peers[i].promotion
         ?? PromotionRounds(to: last, at: server.now, within: server.electionTimeout)
-      let isReady = promotion.update(peers[i].match, last: last, at: server.now)
+      let isReady = promotion.update(peers[i].applied, last: last, at: server.now)
       peers[i].promotion = promotion
-      if isReady { ready = ready ?? member }
+      // While the log is idle, a member that has failed since its last report completes every round.
+      let isAlive = peers[i].state == .replicating && isResponsive(peers[i], server)
+      if isReady, isAlive { ready = ready ?? member }
     }
     guard let joined = ready, !current.isJoint, membershipChangeRejection(server) == nil else {
       return nil

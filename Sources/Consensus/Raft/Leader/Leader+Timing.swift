@@ -19,6 +19,7 @@ extension Leader {
     let sample = min(server.now - timing.sentAt, Self.derivedTimeoutMax)
     peers[i].roundTrip = peers[i].roundTrip.map { $0 + (sample - $0) / 8 } ?? sample
     peers[i].writeLatency = timing.writeLatency
+    peers[i].applied = max(peers[i].applied, timing.applied)
     recordVoteLease(i, timing, server)
   }
 

@@ -38,6 +38,8 @@ struct Progress {
   var roundTrip: Duration?
   /// The write latency that the follower last reported.
   var writeLatency: Duration?
+  /// The highest applied index that the follower has reported in its current boot.
+  var applied: LogIndex = 0
   /// The election timeout that the leader sends to the follower.
   var electionTimeoutMilliseconds: UInt32 = 0
   /// The latest ReadIndex round that the follower has acknowledged.
@@ -88,8 +90,8 @@ struct Progress {
   /// Compares the boot in a reply with the follower's known boot.
   ///
   /// If the boot is new, this records it, sets `firstContactIndex` to the leader's `last` index and
-  /// starts probing. It also resets `match` to 0, because the follower may have lost acknowledged
-  /// entries when it restarted.
+  /// starts probing. It also resets `match` and `applied` to 0, because the follower may have lost
+  /// acknowledged entries and its state when it restarted.
   mutating func observeBoot(_ boot: Boot, last: LogIndex) -> BootComparison {
     if let known = epoch.boot {
       if boot == known { return .known }
@@ -101,6 +103,7 @@ struct Progress {
     acknowledgedBeforeBoot = acknowledged
     firstContactIndex = last
     match = 0
+    applied = 0
     becomeProbing(from: next)
     return .new
   }

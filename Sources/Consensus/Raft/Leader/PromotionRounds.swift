@@ -2,9 +2,10 @@ import LogFormat
 
 /// Decides when a joining member has caught up enough to become a voter (Raft dissertation 4.2.1).
 ///
-/// Catching up proceeds in rounds. In each round, the member must replicate all entries that the
-/// leader had when the round started. The member is ready once it completes a round within a time
-/// limit.
+/// Catching up proceeds in rounds. In each round, the member must apply all entries that the leader
+/// had when the round started. The member is ready once it completes a round within a time limit.
+/// The dissertation requires only that it stores them, but a node that cannot apply its log halts,
+/// and the cluster would have gained a failed voter.
 ///
 /// The limit starts at one election timeout, so that the new voter delays commits no longer than an
 /// election would. It doubles when rounds stop getting significantly shorter, so that clusters with
@@ -26,10 +27,10 @@ struct PromotionRounds {
 
   /// Returns whether the member completed the round in time and is ready to vote.
   ///
-  /// If `match` reached the target too late, starts a new round that targets the leader's `last`
+  /// If `applied` reached the target too late, starts a new round that targets the leader's `last`
   /// index.
-  mutating func update(_ match: LogIndex, last: LogIndex, at now: Duration) -> Bool {
-    guard match >= target else { return false }
+  mutating func update(_ applied: LogIndex, last: LogIndex, at now: Duration) -> Bool {
+    guard applied >= target else { return false }
     let elapsed = now - roundStart
     if elapsed <= limit { return true }
     // Keep the limit as long as each round is at least 25% shorter than the previous one.

@@ -170,12 +170,16 @@ public struct HeartbeatTiming: Hashable, Sendable {
   public var voteLease: Duration
   /// The peak latency of the follower's recent writes, including a write that is in progress.
   public var writeLatency: Duration
+  /// The last index that the follower's state machine has applied.
+  public var applied: LogIndex
 
   /// Creates the measurements. A negative `voteLease` is clamped to zero.
-  public init(sentAt: Duration, voteLease: Duration, writeLatency: Duration) {
+  public init(sentAt: Duration, voteLease: Duration, writeLatency: Duration, applied: LogIndex = 0)
+  {
     self.sentAt = sentAt
     self.voteLease = max(voteLease, .zero)
     self.writeLatency = writeLatency
+    self.applied = applied
   }
 }
 

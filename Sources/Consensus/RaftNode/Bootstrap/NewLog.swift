@@ -31,21 +31,23 @@ package struct NewLog: ~Copyable {
   ///   - directory: An empty directory.
   ///   - boundary: The entry after which the log starts.
   ///   - ancestor: The group ID of the old log, the last entry to copy and the highest known term.
-  ///   - node: The only member of the new cluster, or `nil` for a standalone log.
+  ///   - node: The only member of the new cluster and its cluster name, or `nil` for a standalone log.
   ///   - options: The options for the new log.
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings.
   package init(
     in directory: any StorageDirectory, after boundary: LogPosition,
     continuing ancestor: (group: UID, lastIndex: LogIndex, term: Term),
-    as node: (id: NodeID, address: String)?, options: EngineOptions, seed: UInt64,
+    as node: (id: NodeID, address: String, clusterName: ClusterName?)?, options: EngineOptions,
+    seed: UInt64,
     reporter: StorageReporter
   ) throws(LogError) {
     var random = SplitMix64(seed: seed)
     let incarnation = UID(using: &random)
     let group = UID(inheritingFrom: ancestor.group, through: ancestor.lastIndex, by: incarnation)
     let plan = try LogOpener.open(
-      directory, options: options, group: group, incarnation: incarnation, isMember: node != nil,
+      directory, options: options, group: group, incarnation: incarnation,
+      clusterName: node?.clusterName, isMember: node != nil,
       seed: random.next(), reporter: reporter)
     var engine = LogEngine(plan.opened, options: options, seed: random.next())
     var driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)

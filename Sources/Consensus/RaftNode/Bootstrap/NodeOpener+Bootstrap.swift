@@ -125,6 +125,10 @@ extension NodeOpener {
   ) throws(LogError) {
     _ = try LogOpener.open(
       directory, options: options.engine, group: group, incarnation: file.incarnation,
-      isMember: true, seed: seed, reporter: reporter)
+      clusterName: options.clusterName, isMember: true, seed: seed, reporter: reporter
+    ) { (log) throws(LogError) in
+      // An interrupted attempt may have created the log under another name.
+      try requireName(options.clusterName, of: log, in: directory)
+    }
   }
 }

@@ -21,6 +21,8 @@ package struct QuorumRecovery: Sendable {
   package private(set) var last = LogPosition()
   /// The entry after which the new log starts. The entries from there to the snapshot are readable.
   package private(set) var boundary = LogPosition()
+  /// The name of the new cluster. It is the old name, unless both vote files are lost.
+  package var clusterName: ClusterName?
   private let directory: any StorageDirectory
 
   /// The group ID of the old cluster.
@@ -85,6 +87,7 @@ package struct QuorumRecovery: Sendable {
       }
       survivor = try NodeRecovery(
         Diagnosis(evidence), in: directory, fallbackVote: Self.fallbackVote(evidence))
+      clusterName = evidence.newestVote?.clusterName
       try requireSnapshot()
       boundary = try findBoundary()
       last = try replay(from: boundary.index + 1) { _ in } ?? boundary
@@ -219,7 +222,8 @@ package struct QuorumRecovery: Sendable {
     seed: UInt64, reporter: StorageReporter, progress: (LogIndex) -> Void = { _ in }
   ) throws(LogError) -> UID {
     var log = try NewLog(
-      in: target, after: boundary, continuing: (group, last.index, term), as: (id, address),
+      in: target, after: boundary, continuing: (group, last.index, term),
+      as: (id, address, clusterName),
       options: options.engine, seed: seed, reporter: reporter)
     defer { log.reportWarnings(to: reporter) }
     do {

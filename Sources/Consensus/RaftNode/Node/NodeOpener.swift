@@ -35,6 +35,8 @@ public struct NodeOptions: Sendable {
   /// The size of the largest state that this node has memory for, or `nil` for no limit. The node
   /// only reports it to its peers; see `ClusterNode.stateBytesMax`.
   package var stateBytesMax: Int?
+  /// See `NodeConfiguration.clusterName`.
+  package var clusterName: ClusterName?
 
   /// Creates the default options.
   public init() {
@@ -152,7 +154,7 @@ package enum NodeOpener {
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings and tolerated I/O errors.
   /// - Throws: `LogError` if the sync mode is not `always`, if `NodeRecovery` refuses the
-  ///   directory, or if the log cannot be read or reset.
+  ///   directory, if it has another cluster name, or if the log cannot be read or reset.
   package static func open(
     _ id: NodeID, _ directory: any StorageDirectory, group: UID, options: NodeOptions, seed: UInt64,
     reporter: StorageReporter
@@ -167,7 +169,10 @@ package enum NodeOpener {
     var recovery: NodeRecovery?
     let plan = try LogOpener.recover(directory, seed: seed, reporter: reporter) {
       (seed) throws(LogError) in
-      try planRecovery(directory, group: group, options.engine, seed: seed, recovery: &recovery)
+      let plan = try planRecovery(
+        directory, group: group, options.engine, seed: seed, recovery: &recovery)
+      try requireName(options.clusterName, of: plan.opened, in: directory)
+      return plan
     }
     try recovery?.snapshots.quarantineCorruptSnapshots(in: directory)
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
@@ -192,6 +197,20 @@ package enum NodeOpener {
       corruptSnapshots: recovery?.snapshots.corrupt ?? [], findings: plan.findings,
       unreadable: recovery?.unreadable ?? RangeSet(),
       unknownConfigurations: recovery?.unknownConfigurations ?? RangeSet())
+  }
+
+  /// Throws unless the log was created with this cluster name. A missing name is not a wildcard,
+  /// because a directory with a name could then be swapped with one without.
+  static func requireName(
+    _ name: ClusterName?, of log: OpenedLog, in directory: any StorageDirectory
+  ) throws(LogError) {
+    guard log.clusterName != name else { return }
+    throw LogError(
+      .foreign,
+      "\(directory.path) belongs to \(ClusterName.phrase(log.clusterName)), but this node is "
+        + "configured for \(ClusterName.phrase(name)); check the data directory and the name "
+        + "(`--cluster-name` or NodeConfiguration.clusterName). A name is set only by creating, "
+        + "restoring or recovering a cluster")
   }
 
   /// Returns the plan that a node would execute when it starts with the default options, or throws

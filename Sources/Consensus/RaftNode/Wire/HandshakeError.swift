@@ -10,6 +10,8 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
   case duplicateID(NodeID)
   /// The peer belongs to a different cluster.
   case groupMismatch(peer: UID, local: UID)
+  /// The peer has a different cluster name, or only one of the nodes has a name.
+  case nameMismatch(peer: ClusterName?, local: ClusterName?)
   /// The peer's boot history does not contain the boot in which it last connected.
   case divergedBootHistory(NodeID, lastSeen: Boot)
   /// The peer has seen a boot that is missing from this node's history.
@@ -31,6 +33,9 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
     case .groupMismatch(let peer, let local):
       "the peer is in a different cluster: it belongs to group \(peer), not \(local); check the "
         + "peer addresses"
+    case .nameMismatch(let peer, let local):
+      "the peer is in a different cluster: it belongs to \(ClusterName.phrase(peer)), not to "
+        + "\(ClusterName.phrase(local)); check the peer addresses and the cluster names"
     case .divergedBootHistory(let id, let boot):
       "node \(id) has no record of boot \(boot.counter), in which it last connected, so its data "
         + "directory was copied or restored from a backup; replace node \(id) with "

@@ -27,18 +27,21 @@ package import LogFormat
 ///               c  sender's client address, UTF-8
 ///               8  index of a committed configuration without the recipient, or 0 (version 4)
 ///               8  size of the largest state that the sender has memory for, or 0 (version 4)
+///               1  n: size of the cluster name, or 0 (version 5)
+///               n  cluster name, UTF-8
 package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68
   /// The maximum number of boots in a handshake.
   package static let bootsMax = 16
   /// The maximum encoded size in bytes.
-  package static let bytesMax = fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 24
+  package static let bytesMax =
+    fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 24 + 1 + ClusterName.bytesMax
   /// The maximum length of the address in bytes. A longer address is omitted from the handshake,
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
   /// The protocol versions that this build supports.
-  package static let supportedVersions: ClosedRange<UInt16> = 4...4
+  package static let supportedVersions: ClosedRange<UInt16> = 5...5
 
   package var versions: ClosedRange<UInt16>
   package var identity: PeerIdentity
@@ -57,6 +60,8 @@ package struct Hello: Hashable, Sendable {
   package var excludingConfiguration: LogIndex = 0
   /// The sender's `NodeOptions.stateBytesMax`.
   package var stateBytesMax: Int?
+  /// The name of the cluster that the sender belongs to, or is configured to form or join.
+  package var clusterName: ClusterName?
   /// Whether the recipient's boot history omits a boot that the sender saw earlier. A reply with
   /// this flag rejects the connection.
   package var isRecipientRolledBack = false
@@ -105,6 +110,7 @@ package struct Hello: Hashable, Sendable {
       writer.u64(excludingConfiguration)
       writer.u64(UInt64(stateBytesMax ?? 0))
     }
+    if versions.upperBound >= 5 { writer.clusterName(clusterName) }
     let checksum = writer.crc32c(4..<writer.count)
     writer.replace(at: 0, with: checksum)
     return writer.finish()
@@ -146,6 +152,7 @@ package struct Hello: Hashable, Sendable {
     if newest >= 4 { excludingConfiguration = try reader.counter() }
     let stateBytes = newest >= 4 ? try reader.u64() : 0
     stateBytesMax = stateBytes > 0 ? Int(clamping: stateBytes) : nil
+    if newest >= 5 { clusterName = try reader.clusterName() }
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "handshake has trailing bytes", at: reader.offset)
     }

@@ -202,6 +202,7 @@ extension ByteWriter {
     u8(reply.timing == nil ? 0 : 1)
     guard let timing = reply.timing else { return }
     for value in [timing.sentAt, timing.voteLease, timing.writeLatency] { duration(value) }
+    u64(timing.applied)
   }
 
   private mutating func duration(_ duration: Duration) {

@@ -12,7 +12,7 @@ package import Raft
 ///
 ///     offset size
 ///          0    4  CRC32C of bytes 4 ..< 40 + n
-///          4    1  version: 4
+///          4    1  version: 5
 ///          5    1  kind (see below)
 ///          6    2  reserved, zero
 ///          8    8  sender ID
@@ -35,7 +35,8 @@ package import Raft
 ///                        if timed: leader's time
 ///      6 append reply    u8 result, result fields, epoch, read round,
 ///                        u8 disk is full, u8 is timed,
-///                        if timed: leader's time, vote lease, write latency
+///                        if timed: leader's time, vote lease, write latency,
+///                        applied index
 ///      7 snapshot        snapshot, offset, epoch, first contact index, u32 CRC32C  chunk
 ///      8 chunk reply     UID, bytes received?, epoch
 ///      9 timeout now
@@ -58,7 +59,7 @@ package import Raft
 ///               configuration, UID, file size
 ///     segment   UID, position before the first entry, last position, file size, u32 digest
 package struct Packet: Sendable {
-  static let version: UInt8 = 4
+  static let version: UInt8 = 5
   static let headerBytes = 40
   /// The size limit for the fields of a message. The largest field is a configuration.
   static let fieldBytesMax = 2 << 20

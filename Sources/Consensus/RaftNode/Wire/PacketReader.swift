@@ -94,7 +94,8 @@ struct PacketReader: ~Escapable {
     reply.isDiskFull = try flag()
     if try flag() {
       reply.timing = HeartbeatTiming(
-        sentAt: try duration(), voteLease: try duration(), writeLatency: try duration())
+        sentAt: try duration(), voteLease: try duration(), writeLatency: try duration(),
+        applied: try reader.counter())
     }
     return reply
   }

@@ -8,6 +8,8 @@ import RaftNode
 /// - For `ClusterChange.add`, the leader exchanges handshakes with the new node before it proposes
 ///   the change. The handshake supplies the node's incarnation, and shows that the node is
 ///   reachable and has this cluster's group ID.
+/// - No change makes a node a voter before it has applied the log. The core ensures that for the
+///   joining members that it promotes, and this class for the voters in `reconfigure`.
 /// - All mutable state is confined to the event loop.
 final class MembershipCoordinator: @unchecked Sendable {
   /// A node that is being added and has not identified itself yet.
@@ -37,6 +39,8 @@ final class MembershipCoordinator: @unchecked Sendable {
   private static let probeInterval = Duration.milliseconds(100)
 
   private var pending: PendingMember?
+  /// The reply of a change that waits for its new voters to apply the log.
+  private var waitingChange: Reply<LogPosition>?
   private let localID: NodeID
   private let localAddress: PeerAddress?
   private let host: any NodeHost
@@ -73,7 +77,12 @@ final class MembershipCoordinator: @unchecked Sendable {
       case .remove(let id):
         guard try status.leaderConfiguration()[id] != nil else { throw .notAMember(id) }
         propose(.change([.remove(id)]), reply)
-      case .reconfigure(let change): propose(change, reply)
+      case .reconfigure(let change):
+        guard waitingChange?.isPending != true else {
+          throw ReplicatedLogError(.invalidRequest, "another change is in progress; retry later")
+        }
+        waitingChange = reply
+        propose(change, onceApplied: status.last.index, by: host.now + Self.probeTimeout, reply)
       case .transferLeadership(let target):
         transferLeadership(to: target) { outcome in
           reply.complete(
@@ -110,7 +119,40 @@ final class MembershipCoordinator: @unchecked Sendable {
     }
   }
 
-  func shutdown() { pending.take()?.reply.fail(.stopped) }
+  func shutdown() {
+    pending.take()?.reply.fail(.stopped)
+    waitingChange.take()?.fail(.stopped)
+  }
+
+  // MARK: Promoting learners directly
+
+  /// Proposes `change` once each node that it makes a voter has applied the log through `index`.
+  /// Fails the request if one of them has not done so at `deadline`.
+  private func propose(
+    _ change: MembershipChange, onceApplied index: LogIndex, by deadline: Duration,
+    _ reply: Reply<LogPosition>
+  ) {
+    guard reply.isPending, let status = context.stage.member?.node.status else { return }
+    do throws(ReplicatedLogError) {
+      guard let peer = try status.newVoters(in: change).first(where: { !$0.hasApplied(index) })
+      else {
+        waitingChange = nil
+        return propose(change, reply)
+      }
+      guard host.now < deadline else {
+        throw ReplicatedLogError(
+          .invalidRequest,
+          "nothing was changed: node \(peer.id) \(peer.isResponsive ? "" : "is unreachable and ")"
+            + "has applied \(peer.applied) of \(index) entries; retry once it has caught up, or "
+            + "use ClusterNode.promote")
+      }
+      host.execute(at: host.now + Self.probeInterval) { [self] in
+        propose(change, onceApplied: index, by: deadline, reply)
+      }
+    } catch {
+      reply.fail(error)
+    }
+  }
 
   // MARK: Adding a node
 
@@ -151,7 +193,8 @@ final class MembershipCoordinator: @unchecked Sendable {
       let peer = pending.address
       return rejectPendingMember(
         "node \(peer.id) at \(peer.address) is unreachable or has not joined; start it there "
-          + "with the join option (`--join` or NodeConfiguration.join), then repeat the request")
+          + "with the join option (`--join` or NodeConfiguration.join) and this cluster's name, "
+          + "if it has one, then repeat the request")
     }
     host.announce()
     host.execute(at: host.now + Self.probeInterval) { [self] in
@@ -199,6 +242,33 @@ extension Status {
     throw ReplicatedLogError(
       .notLeader, "node \(leader) is the leader; send membership changes to it\(place)",
       leader: leader)
+  }
+
+  /// Returns the progress of the nodes that `change` turns into voters, which must be members.
+  fileprivate func newVoters(in change: MembershipChange) throws(ReplicatedLogError) -> [Peer] {
+    let members = try leaderConfiguration()
+    let changes: [MemberChange] =
+      switch change {
+      case .change(let changes), .joint(let changes, _): changes
+      case .leaveJoint: []
+      }
+    var result: [Peer] = []
+    for case .voter(let member) in changes where !members.isVoter(member.id) {
+      guard let peer = peers.first(where: { $0.id == member.id }) else {
+        throw ReplicatedLogError(
+          .invalidRequest,
+          "node \(member.id) must apply the log before it can vote; add it as a learner first")
+      }
+      result.append(peer)
+    }
+    return result
+  }
+}
+
+extension Status.Peer {
+  /// Whether the node has applied the log through `index`, and has not failed since.
+  fileprivate func hasApplied(_ index: LogIndex) -> Bool {
+    applied >= index && isResponsive && state == .replicating
   }
 }
 

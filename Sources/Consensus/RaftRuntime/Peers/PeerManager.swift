@@ -12,6 +12,7 @@ final class PeerManager: @unchecked Sendable {
   private let localAddress: PeerAddress?
   private let listenAddress: PeerAddress?
   private let clientAddress: String?
+  private let clusterName: ClusterName?
   private let usesNetwork: Bool
   private var identity: PeerIdentity
   private(set) var acceptedGroup: UID?
@@ -32,6 +33,7 @@ final class PeerManager: @unchecked Sendable {
     localAddress = options.localAddress
     listenAddress = options.listenAddress ?? options.localAddress
     clientAddress = options.clientAddress
+    clusterName = options.node.clusterName
     usesNetwork = options.usesNetwork
     stateLimits = StateLimits(local: options.node.stateBytesMax)
     identity = PeerIdentity(id: options.id, incarnation: UID(high: 0, low: 0))
@@ -121,6 +123,7 @@ extension PeerManager: PeerDelegate {
     var hello = Hello(
       identity, address: localAddress?.address ?? "", clientAddress: clientAddress ?? "")
     hello.stateBytesMax = stateLimits.local
+    hello.clusterName = clusterName
     if let member { hello.boots = member.node.boots }
     return hello
   }
@@ -189,6 +192,10 @@ extension PeerManager: PeerDelegate {
   private func admit(_ hello: Hello) throws(HandshakeError) {
     try startup?.validate(hello.identity)
     try registry.admit(hello, local: identity)
+    // The group ID cannot protect a node that is forming or joining a cluster, which has none yet.
+    guard hello.clusterName == clusterName else {
+      throw .nameMismatch(peer: hello.clusterName, local: clusterName)
+    }
     startup?.acceptedHandshake(from: hello.identity)
   }
 

@@ -39,6 +39,7 @@ package struct StatusFields: Sendable {
         fields += ["state=\(peer.state.rawValue)", "match=\(peer.match)"]
         fields.append("lag=\(status.last.index - min(peer.match, status.last.index))")
         fields.append("responsive=\(peer.isResponsive ? "yes" : "no")")
+        fields.append("applied=\(peer.applied)")
         if let file = peer.transfer { fields.append("file=\(file.received)/\(file.bytes)") }
       }
       if let client = status.clientAddresses[member.id] { fields.append("client=\(client)") }
@@ -90,7 +91,7 @@ package struct StatusFields: Sendable {
   }
 
   /// The members in the order of their IDs. All have `address` and `suffrage`. On the leader, the
-  /// others also have `state`, `match`, `lag` (in entries) and `responsive`.
+  /// others also have `state`, `match`, `lag` (in entries), `responsive` and `applied`.
   package var members: [(id: NodeID, fields: StatusFields)] {
     numbered("member", fieldsMax: .max).map { (id: $0, fields: $1) }
   }

@@ -61,6 +61,7 @@ package struct OpenedLog: Sendable {
   package var isClusterMember = false
   /// The newest valid record that recovery found in the watermark file.
   package var watermark: WatermarkRecord?
+  package var clusterName: ClusterName?
 }
 
 /// Options for recovering or creating a log.
@@ -70,6 +71,8 @@ package struct RecoveryOptions: Sendable {
   package var group: UID?
   /// The incarnation for a new log, or `nil` to choose it at random.
   package var incarnation: UID?
+  /// The cluster name for a new log.
+  package var clusterName: ClusterName?
   /// Whether the log belongs to a cluster member.
   ///
   /// A member writes a loss record before discarding entries that it may have acknowledged, and

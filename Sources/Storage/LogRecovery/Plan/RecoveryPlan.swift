@@ -94,7 +94,7 @@ extension RecoveryPlan {
     state.boots = [boot]
     let vote = VoteFile(
       generation: 0, state: HardState(), incarnation: state.incarnation, group: group,
-      isClusterMember: options.isMember)
+      isClusterMember: options.isMember, clusterName: options.clusterName)
     var steps: [DiskStep] = evidence.unlistedFiles.map { .remove($0.file.name) }
     for name in VoteFile.names { steps += Self.newFile(name, vote.encoded()) }
     steps += Self.newFile(
@@ -118,7 +118,7 @@ extension RecoveryPlan {
       opened: OpenedLog(
         manifest: state, manifestPosition: position, hardState: HardState(), voteGeneration: 0,
         active: active, lastSequence: 1, boot: boot, reserveBytes: nil,
-        isClusterMember: options.isMember),
+        isClusterMember: options.isMember, clusterName: options.clusterName),
       findings: diagnosis.findings)
   }
 

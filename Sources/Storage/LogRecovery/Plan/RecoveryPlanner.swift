@@ -74,7 +74,7 @@ struct RecoveryPlanner {
       reserveBytes: evidence.files.first {
         $0.name == DirectoryEvidence.FileNames.reserve && $0.isRegular
       }?.size, removed: removableSegments, isClusterMember: isMember,
-      watermark: evidence.watermark.record)
+      watermark: evidence.watermark.record, clusterName: votes.clusterName)
   }
 
   /// Applies a change to the planned manifest state. An invalid change is a bug in the planner and
@@ -206,7 +206,8 @@ struct RecoveryPlanner {
     let vote = VoteFile(
       generation: generation, state: hardState, incarnation: state.incarnation,
       group: state.group, lossRecord: lossRecord, isClusterMember: isMember,
-      manifestEdit: evidence.vote?.manifestEdit ?? 0)
+      manifestEdit: evidence.vote?.manifestEdit ?? 0,
+      clusterName: evidence.newestVote?.clusterName)
     steps += RecoveryPlan.replaceVotes(evidence.votes, with: vote)
     return vote
   }

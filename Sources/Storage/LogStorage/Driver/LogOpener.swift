@@ -72,6 +72,7 @@ package enum LogOpener {
   ///   - options: The engine options.
   ///   - group: The required group ID, or `nil` to accept any.
   ///   - incarnation: The incarnation of a new log, or `nil` for a random one.
+  ///   - clusterName: The cluster name of a new log.
   ///   - isMember: Whether the log belongs to a cluster node. If so, recovery writes a loss record
   ///     when acknowledged entries may be missing, and refuses to open a log that has lost its
   ///     vote.
@@ -81,12 +82,13 @@ package enum LogOpener {
   /// - Returns: The executed plan. Its `opened` property is the engine's initial state.
   package static func open(
     _ directory: any StorageDirectory, options: EngineOptions, group: UID? = nil,
-    incarnation: UID? = nil, isMember: Bool = false, seed: UInt64, reporter: StorageReporter,
-    validate: (OpenedLog) throws(LogError) -> Void = { _ in }
+    incarnation: UID? = nil, clusterName: ClusterName? = nil, isMember: Bool = false, seed: UInt64,
+    reporter: StorageReporter, validate: (OpenedLog) throws(LogError) -> Void = { _ in }
   ) throws(LogError) -> RecoveryPlan {
     try options.validate()
     var recoveryOptions = makeRecoveryOptions(options, group: group)
     recoveryOptions.incarnation = incarnation
+    recoveryOptions.clusterName = clusterName
     recoveryOptions.isMember = isMember
     return try recover(directory, seed: seed, reporter: reporter) { (seed) throws(LogError) in
       let plan = try plan(directory, recoveryOptions, seed: seed)

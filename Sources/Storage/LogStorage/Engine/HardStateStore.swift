@@ -27,6 +27,7 @@ struct HardStateStore: ~Copyable {
   /// Whether a vote file is damaged, so that the next write must replace both files.
   private(set) var needsRewrite = false
   let isClusterMember: Bool
+  private let clusterName: ClusterName?
 
   init(_ opened: OpenedLog) {
     let contents = Contents(hardState: opened.hardState, lossRecord: opened.lossRecord)
@@ -35,6 +36,7 @@ struct HardStateStore: ~Copyable {
     generation = opened.voteGeneration
     durableGeneration = opened.voteGeneration
     isClusterMember = opened.isClusterMember
+    clusterName = opened.clusterName
   }
 
   /// Validates a new hard state and returns the contents to queue for writing.
@@ -69,7 +71,7 @@ struct HardStateStore: ~Copyable {
     let vote = VoteFile(
       generation: generation + 1, state: contents.hardState, incarnation: incarnation, group: group,
       lossRecord: contents.lossRecord, isClusterMember: isClusterMember,
-      manifestEdit: isClusterMember ? manifestEdit : 0)
+      manifestEdit: isClusterMember ? manifestEdit : 0, clusterName: clusterName)
     if needsRewrite { return RecoveryPlan.replaceVotes(named: VoteFile.names, with: vote) }
     return RecoveryPlan.overwriteVotes(with: vote)
   }

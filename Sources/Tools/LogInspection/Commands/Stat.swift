@@ -91,6 +91,7 @@ private struct LogSummary {
     json.field(
       "isManifestLost", inspection.manifest == nil && !inspection.diagnosis.isUninitialized)
     json.field("group", log.manifest?.group.description)
+    json.field("clusterName", inspection.evidence.newestVote?.clusterName?.description)
     json.field(
       "incarnation", inspection.isDetached ? nil : inspection.manifest?.incarnation.description)
     json.indices(hasManifest ? firstIndex : nil, hasManifest ? lastIndex : nil)
@@ -187,7 +188,9 @@ private struct LogSummary {
     let edit = inspection.evidence.manifest.map {
       "edit \($0.lastEditNumber), \(copies == 2 ? "both copies" : "one copy only")"
     }
-    return [
+    let name = inspection.evidence.newestVote?.clusterName
+    let nameLines = name.map { [Line(name: "cluster", value: "\($0)")] } ?? []
+    return nameLines + [
       Line(name: "incarnation", value: manifest?.incarnation.description ?? "unknown"),
       Line(name: "last boot", value: boot ?? "none"),
       Line(name: "writer", value: writerLine),

@@ -14,7 +14,7 @@ struct MembershipSession {
   private let client: AdminClient
   /// How long to wait for a leader.
   private static let leaderTimeout = Duration.seconds(15)
-  /// How long to wait for a new member whose match index does not advance.
+  /// How long to wait for a new member that neither applies entries nor receives a file.
   private static let stallTimeout = Duration.seconds(60)
 
   init(_ options: ConnectionOptions) throws { client = try AdminClient(options) }
@@ -52,7 +52,7 @@ struct MembershipSession {
   /// suffrage is `learner`, because only `joining` members are promoted automatically.
   func waitUntilVoter(_ id: NodeID) throws {
     let progress = ProgressLine("node \(id) is catching up")
-    var (match, lastProgress) = ("", ContinuousClock.now)
+    var (position, lastProgress) = ([String?](), ContinuousClock.now)
     while true {
       guard let member = try members().first(where: { $0.id == id }) else {
         throw CommandFailure(.ioError, "node \(id) was removed before it became a voter")
@@ -61,14 +61,17 @@ struct MembershipSession {
       if member.fields["suffrage"] == "learner" {
         return print("node \(id) is a learner; run `raftlog members promote \(id)` to promote it")
       }
-      if member.fields["match"] != match || member.fields["state"] == "snapshot" {
-        (match, lastProgress) = (member.fields["match"] ?? "", .now)
-      }
+      // A node whose state machine is stuck keeps storing entries, so `match` is no sign of progress.
+      let current = [member.fields["applied"], member.fields["file"]]
+      // The restore of a snapshot can take any time, and reports no progress.
+      let mayBeRestoring =
+        member.fields["state"] == "snapshot" && member.fields["responsive"] == "yes"
+      if current != position || mayBeRestoring { (position, lastProgress) = (current, .now) }
       guard lastProgress.duration(to: .now) < Self.stallTimeout else {
         throw CommandFailure(
           .ioError,
-          "node \(id) has made no progress for 60 seconds; check that it is running. "
-            + "It will become a voter once it has caught up.")
+          "node \(id) has made no progress for 60 seconds; check that it is running, and read "
+            + "its log. It will become a voter once it has applied the entries.")
       }
       progress.show("\(member.fields["lag"] ?? "all") entries remaining")
       Pause.milliseconds(100)

@@ -61,6 +61,9 @@ struct RecoverQuorum: RaftlogCommand {
   @Option(help: "The node's ID in the new cluster. (default: its old ID)")
   var id: NodeID?
 
+  @Option(help: .init("The name of the new cluster. (default: the old name)", valueName: "name"))
+  var clusterName: ClusterName?
+
   @Option(
     parsing: .singleValue,
     help: .init(
@@ -90,7 +93,8 @@ struct RecoverQuorum: RaftlogCommand {
     }
     let lock = into == nil ? nil : try Self.lock(directory)
     defer { lock?.release() }
-    let recovery = try QuorumRecovery(from: directory)
+    var recovery = try QuorumRecovery(from: directory)
+    if let clusterName { recovery.clusterName = clusterName }
     let member = try findMember(in: recovery)
     let stale = try recovery.survivor.log.diagnosis.possiblyStale(in: directory)
     printSummary(recovery, member, stale: stale)
@@ -118,13 +122,14 @@ struct RecoverQuorum: RaftlogCommand {
     let group = try StagedDirectory(path: target).publish { staging in
       try writeLog(recovery, id, at: peerAddress, in: staging)
     }
+    let name = recovery.clusterName?.option ?? ""
     print(
       """
       Created cluster \(group) in \(target).
       Start the node with this command, adding any other options that it had before:
-        raftlog serve --id \(id) --data \(target) --peers \(id)=\(peerAddress) --client HOST:PORT
+        raftlog serve --id \(id) --data \(target) --peers \(id)=\(peerAddress) --client HOST:PORT\(name)
       Replace HOST:PORT with the node's client address.
-      Start further nodes with empty directories and --join \(peerAddress),
+      Start further nodes with empty directories and --join \(peerAddress)\(name),
       then add them with `raftlog members add`.
       """)
     return .clean

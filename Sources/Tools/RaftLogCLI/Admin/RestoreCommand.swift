@@ -50,6 +50,12 @@ struct RestoreCommand: RaftlogCommand {
   @Option(help: .init("The node's peer address in the new cluster.", valueName: "host:port"))
   var address = "127.0.0.1:7001"
 
+  @Option(
+    help: .init(
+      "The name of the new cluster. An archive does not record one. (default: none)",
+      valueName: "name"))
+  var clusterName: ClusterName?
+
   /// The value of `--to-time` in milliseconds since the Unix epoch, if it is valid.
   private var time: UInt64? {
     guard let toTime,
@@ -80,9 +86,13 @@ struct RestoreCommand: RaftlogCommand {
       throw CommandFailure(.usage, "\(data.path) is inside the archive; choose another directory")
     }
     let catalog = try archive.catalog(history.value)
+    if clusterName != nil, !catalog.history.isCluster {
+      throw CommandFailure(.usage, "\(from) holds a standalone log; omit --cluster-name")
+    }
     let isServer = try archive.holdsKeyspace(catalog)
     var restore = Restore(from: archive, catalog: catalog)
     (restore.id, restore.address) = (id, address)
+    restore.clusterName = clusterName?.description
     if isServer { restore.finalCommand = SessionReset(time: Archive.now).encoded }
     if let toIndex { restore.index = toIndex }
     if let time {
@@ -103,13 +113,14 @@ struct RestoreCommand: RaftlogCommand {
     try StandardOutput.line(
       "Restored \(catalog.history.label) through index \(restore.index) into \(data.path).")
     if catalog.history.isCluster {
+      let name = clusterName?.option ?? ""
       try StandardOutput.line(
         """
         The new cluster is \(group).
         Start its node with this command, or your application with the same ID and peer:
-          raftlog serve --id \(id) --data \(data.path) --peers \(id)=\(address) --client HOST:PORT
+          raftlog serve --id \(id) --data \(data.path) --peers \(id)=\(address) --client HOST:PORT\(name)
         Replace HOST:PORT with the node's client address.
-        Start further nodes with empty directories and --join \(address),
+        Start further nodes with empty directories and --join \(address)\(name),
         then add them with `raftlog members add`.
         The new cluster cannot write to this archive. Give --archive a new location.
         """)

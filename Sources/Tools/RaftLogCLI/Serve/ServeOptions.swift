@@ -13,6 +13,14 @@ struct ServeOptions: ParsableArguments {
 
   @Option(
     help: .init(
+      """
+      The name of the cluster, which a new data directory stores. The node refuses a directory or \
+      a peer with any other name. (default: none)
+      """, valueName: "name"))
+  var clusterName: String?
+
+  @Option(
+    help: .init(
       "The IDs and peer addresses of all nodes, including this node. (default: a single node)",
       valueName: "id=host:port,..."))
   var peers: String?

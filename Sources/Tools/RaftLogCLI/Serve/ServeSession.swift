@@ -38,6 +38,7 @@ struct ServeSession: Sendable {
     let metrics = MetricsRegistry()
     var configuration = NodeConfiguration(
       id: settings.id, directory: settings.path, peers: settings.peers)
+    configuration.clusterName = settings.clusterName
     configuration.join = settings.join.map(\.address)
     configuration.listenAddress = settings.listenAddress
     configuration.clientAddress = settings.clientAddress

@@ -22,6 +22,7 @@ import RaftTransport
 struct ServeSettings {
   var id: NodeID
   var path: String
+  var clusterName: String?
   /// Empty for a single node that does not listen for peers.
   var peers: [PeerAddress]
   /// The address to bind instead of this node's address in `peers`.
@@ -53,6 +54,7 @@ struct ServeSettings {
     }
     self.id = number
     path = try sources.required("data")
+    clusterName = sources["cluster-name"]
     peers = isAlone ? [] : try Self.parsePeers(try sources.required("peers"), localID: number)
     listenAddress = try sources.address("listen").map(PeerAddress.text)
     // Keep empty parts, so that an empty `join` value is rejected below. Such a value usually comes
