@@ -65,6 +65,10 @@ public struct Jobs: PersistentStateMachine {
     }
   }
 
+  public func hasData() async throws -> Bool {
+    try await pool.read { db in try !Table("job").isEmpty(db) }
+  }
+
   private func execute(_ command: Command, in db: Database) throws -> Int64 {
     switch command {
     case .add(let task):

@@ -95,15 +95,35 @@ extension NodeOpener {
         + "another directory")
   }
 
+  /// The position of the snapshot in which a sole founder stores the initial state. No entry ever
+  /// exists there, so every other node must start from a snapshot.
+  package static var foundingPosition: LogPosition { LogPosition(term: 1, index: 1) }
+
   /// Creates the log of an initial member, and the snapshot that records the initial configuration.
+  ///
+  /// A sole founder may pass the initial `state`. `open` then compacts the log through its
+  /// snapshot, as it does after an interrupted installation.
+  ///
+  /// - Throws: `LogError`, or an error from `state` or `checkCancellation`.
   package static func bootstrap(
     _ configuration: Configuration, _ file: BootstrapFile, in directory: any StorageDirectory,
-    options: NodeOptions, seed: UInt64, reporter: StorageReporter
-  ) throws(LogError) {
+    options: NodeOptions, seed: UInt64, reporter: StorageReporter, state: StateCapture? = nil,
+    checkCancellation: @escaping () throws -> Void = {}
+  ) throws {
     let group = UID(initialConfiguration: configuration)
-    try createLog(file, of: group, in: directory, options, seed, reporter: reporter)
+    let plan = try createLog(file, of: group, in: directory, options, seed, reporter: reporter)
+    if state != nil {
+      precondition(configuration.members.count == 1, "another founder could append entry 1")
+      // A snapshot of a later term than that of the vote files would show them to be stale.
+      var engine = LogEngine(plan.opened, options: options.engine, seed: seed &+ 1)
+      var driver = SynchronousDriver(directory: directory, onFailure: .abort)
+      let ticket = try engine.save(HardState(term: foundingPosition.term))
+      try driver.run(&engine, untilDurable: ticket)
+    }
     var random = SplitMix64(seed: ~seed)
-    try writeInitialSnapshot(configuration, group: group, uid: UID(using: &random), in: directory)
+    try writeInitialSnapshot(
+      configuration, group: group, uid: UID(using: &random), in: directory, state: state,
+      checkCancellation: checkCancellation)
     try LogError.wrapping { try BootstrapFile.remove(in: directory) }
   }
 
@@ -115,15 +135,15 @@ extension NodeOpener {
     _ group: UID, _ file: BootstrapFile, in directory: any StorageDirectory, options: NodeOptions,
     seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
-    try createLog(file, of: group, in: directory, options, seed, reporter: reporter)
+    _ = try createLog(file, of: group, in: directory, options, seed, reporter: reporter)
     try LogError.wrapping { try BootstrapFile.remove(in: directory) }
   }
 
   private static func createLog(
     _ file: BootstrapFile, of group: UID, in directory: any StorageDirectory,
     _ options: NodeOptions, _ seed: UInt64, reporter: StorageReporter
-  ) throws(LogError) {
-    _ = try LogOpener.open(
+  ) throws(LogError) -> RecoveryPlan {
+    try LogOpener.open(
       directory, options: options.engine, group: group, incarnation: file.incarnation,
       clusterName: options.clusterName, isMember: true, seed: seed, reporter: reporter
     ) { (log) throws(LogError) in

@@ -262,27 +262,33 @@ package enum NodeOpener {
     }
   }
 
-  /// Makes the node a member by writing a snapshot at index 0 with the initial configuration.
+  /// Makes the node a member by writing a snapshot with the initial configuration.
   ///
-  /// The directory must already contain an empty log, which records the node's incarnation.
+  /// The directory must already contain an empty log, which records the node's incarnation. The
+  /// snapshot is at index 0, or at `foundingPosition` if it has a `state`.
   ///
   /// - Throws: `LogError` with the code `foreign` if the directory has no log with this group ID,
   ///   `unexpectedIndex` if it already has entries or a snapshot, or `storage` if the write fails.
+  ///   Any error from `state` or `checkCancellation`.
   package static func writeInitialSnapshot(
-    _ configuration: Configuration, group: UID, uid: UID, in directory: any StorageDirectory
-  ) throws(LogError) {
+    _ configuration: Configuration, group: UID, uid: UID, in directory: any StorageDirectory,
+    state: StateCapture? = nil, checkCancellation: @escaping () throws -> Void = {}
+  ) throws {
     try requireEmptyLog(directory, group)
-    let name = SnapshotName(index: 0, term: 0)
+    let position = state == nil ? LogPosition() : foundingPosition
+    let name = SnapshotName(index: position.index, term: position.term)
     let header = SnapshotHeader(
       group: group, uid: uid, name: name, configurationIndex: 0,
       configuration: configuration.encoded)
-    var writer = SnapshotWriter()
-    var executor = DiskExecutor(directory: directory)
-    try LogError.wrapping {
-      try executor.run(
-        writer.begin(header) + writer.finish() + [
-          .rename(SnapshotWriter.temporaryFileName, to: name.description), .syncDirectory(nil),
-        ])
+    do {
+      _ = try SnapshotWriter.write(
+        state ?? { _ in }, header: header, in: directory, checkCancellation: checkCancellation)
+      try directory.rename(SnapshotWriter.temporaryFileName, to: name.description)
+      try directory.sync(nil)
+    } catch {
+      // The partial file may have filled the disk.
+      try? directory.remove(SnapshotWriter.temporaryFileName)
+      throw (error as? StorageError).map { LogError($0) } ?? error
     }
   }
 
