@@ -204,9 +204,9 @@ let package = Package(
       "RaftClusterTools", "RaftLog", "RaftNode", "RaftRuntime", "RaftTransport", "TestSupport",
       inMemoryLogging, logging, nio("NIOCore"), nio("NIOEmbedded"), nio("NIOPosix"), lifecycle),
     tests(
-      "RaftLogTests", "LogArchive", "LogBuffers", "LogIO", "LogStorage", "RaftClusterTools",
-      "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO", "TestSupport", metrics,
-      inMemoryTracing, logging, nio("NIOCore"), nio("NIOPosix"), lifecycle, tracing),
+      "RaftLogTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogStorage",
+      "RaftClusterTools", "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO", "TestSupport",
+      metrics, inMemoryTracing, logging, nio("NIOCore"), nio("NIOPosix"), lifecycle, tracing),
     tests("RESPCodecTests", "LogBuffers", "RESPCodec"),
     tests(
       "RESPKeyspaceTests", "LogBuffers", "LogFormat", "RESPCodec", "RESPKeyspace", "TestSupport"),

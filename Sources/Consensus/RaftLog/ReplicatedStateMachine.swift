@@ -16,7 +16,8 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   /// Creates a node for state in memory. It has no effect until it is run.
   ///
   /// - Parameters:
-  ///   - machine: The initial state, which must be the same on every node and on every start.
+  ///   - machine: The initial state. A new cluster replicates that of its first leader, and any other
+  ///     node restores the cluster's state into this value.
   ///   - codec: Serializes commands and outputs, for example `.json`.
   ///   - configuration: The node's identity, data directory and peers.
   public init(
@@ -30,7 +31,8 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   /// Creates a node for state in a database. It has no effect until it is run.
   ///
   /// - Parameters:
-  ///   - machine: The state machine, whose database is empty or was last used by this node.
+  ///   - machine: The state machine, whose database is empty or was last used by this node. The
+  ///     sole founder of a cluster may start on existing data.
   ///   - codec: Serializes commands and outputs, for example `.json`.
   ///   - configuration: The node's identity, data directory and peers.
   public init(

@@ -10,11 +10,12 @@ public struct NodeError: Error, Hashable, Sendable, CustomStringConvertible {
     public static let invalidOptions = Code(description: "invalidOptions")
     /// The node has already been run. To restart it, create a new instance.
     public static let alreadyRun = Code(description: "alreadyRun")
-    /// The database of a `PersistentStateMachine` does not belong to this node's cluster.
+    /// The database of a `PersistentStateMachine` does not belong to this node's cluster, or has
+    /// data that this node cannot adopt.
     public static let foreignDatabase = Code(description: "foreignDatabase")
     /// The node cannot listen on its address, for example because the port is in use.
     public static let listenFailed = Code(description: "listenFailed")
-    /// The initial members cannot agree on a new cluster.
+    /// The initial members cannot agree on a new cluster, or cannot replicate its initial state.
     public static let bootstrapFailed = Code(description: "bootstrapFailed")
     /// The node halted after a storage or state machine error. It is safe to restart.
     public static let halted = Code(description: "halted")

@@ -17,6 +17,8 @@ struct Registers: StateMachine, Codable, Sendable {
   }
 
   private(set) var values: [Int: Int] = [:]
+  /// Distinguishes the initial states. No command changes it, and it is 0 in an empty database.
+  var origin = 0
 
   static func freesSpace(_ command: [Int]) -> Bool { command.count == 2 && command[1] == 0 }
 
@@ -35,10 +37,16 @@ final class RegisterDatabase: PersistentStateMachine {
   }
 
   /// The contents after each of the most recent transactions.
-  private let versions = Mutex([Contents()])
+  private let versions: Mutex<[Contents]>
   private var contents: Contents { versions.withLock { $0.last! } }
 
   var registers: Registers { contents.registers }
+
+  init(origin: Int) {
+    var contents = Contents()
+    contents.registers.origin = origin
+    versions = Mutex([contents])
+  }
 
   /// Undoes up to `count` transactions, as a power failure would.
   func rollBack(_ count: Int) { versions.withLock { $0.removeLast(min(count, $0.count - 1)) } }
@@ -50,6 +58,8 @@ final class RegisterDatabase: PersistentStateMachine {
   func lastCheckpoint() -> Checkpoint? {
     Checkpoint(rows: contents.checkpoint.map { Checkpoint.Row(id: $0, value: $1) })
   }
+
+  func hasData() -> Bool { registers.origin != 0 || !registers.values.isEmpty }
 
   func apply(_ batch: CommandBatch<[Int], Int>) throws -> [Int] {
     var next = contents

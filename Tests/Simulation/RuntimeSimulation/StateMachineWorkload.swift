@@ -9,24 +9,48 @@ where Machine.Command == [Int], Machine.Output == Int {
   typealias Node = ReplicatedStateMachine<Machine>
 
   private let create: (NodeConfiguration) -> Node
-  private let read: (Node) async throws -> Registers
+  private let readRegisters: (Node, ReadConsistency) async throws -> Registers
+  private let origin = Origin()
 
+  /// The `Registers.origin` that every read must see, once it is known.
+  private final class Origin { var value: Int? }
+
+  /// Passes a different initial state at each start of each node.
   init() where Machine == Registers {
-    create = { Node(Registers(), codec: Registers.codec, configuration: $0) }
-    read = { try await $0.read { $0 } }
+    var initial = Registers()
+    create = {
+      initial.origin += 1
+      return Node(initial, codec: Registers.codec, configuration: $0)
+    }
+    readRegisters = { try await $0.read(consistency: $1) { $0 } }
   }
 
-  /// Keeps a database for each node. A restart undoes some of its transactions, or all of them.
+  /// Keeps a database for each node. A restart undoes some of its transactions, or all of them. A
+  /// sole founder has data, which it gets back until a read has proved the adoption.
   init(seed: UInt64) where Machine == RegisterDatabase {
     var random = SplitMix64(seed: seed)
     var databases: [NodeID: RegisterDatabase] = [:]
-    create = { configuration in
-      let database = (random.oneIn(8) ? nil : databases[configuration.id]) ?? RegisterDatabase()
+    create = { [origin] configuration in
+      let adopts = configuration.join.isEmpty && configuration.members.count == 1
+      let database =
+        (random.oneIn(8) ? nil : databases[configuration.id])
+        ?? RegisterDatabase(origin: adopts && origin.value == nil ? 1 : 0)
       database.rollBack(random.next(below: 4))
       databases[configuration.id] = database
       return Node(database, codec: Registers.codec, configuration: configuration)
     }
-    read = { try await $0.read { $0.registers } }
+    readRegisters = { try await $0.read(consistency: $1) { $0.registers } }
+  }
+
+  /// Reads a node, and checks that its state descends from the cluster's initial state.
+  private func read(
+    _ node: Node, _ oracle: RuntimeOracle, consistency: ReadConsistency = .linearizable
+  ) async throws -> Registers {
+    let registers = try await readRegisters(node, consistency)
+    if let known = exchange(&origin.value, with: registers.origin), known != registers.origin {
+      oracle.recordViolation("reads saw the initial states \(known) and \(registers.origin)")
+    }
+    return registers
   }
 
   func makeNode(_ configuration: NodeConfiguration) -> Node { create(configuration) }
@@ -37,7 +61,10 @@ where Machine.Command == [Int], Machine.Output == Int {
     let calls = (0...random.next(below: 5)).map { _ in oracle.beginRandomCall(&random) }
     // Child tasks inherit the simulated executor.
     await withDiscardingTaskGroup { group in
-      for call in calls { group.addTask { oracle.end(call, await perform(call, on: node)) } }
+      for call in calls {
+        group.addTask { oracle.end(call, await perform(call, on: node, oracle)) }
+      }
+      group.addTask { _ = try? await read(node, oracle, consistency: .local) }
     }
   }
 
@@ -51,17 +78,19 @@ where Machine.Command == [Int], Machine.Output == Int {
 
   func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?] {
     try await oracle.readAllKeys { keys in
-      let registers = try await read(node)
+      let registers = try await read(node, oracle)
       return keys.map { registers.values[$0].map(UInt64.init) }
     }
   }
 
-  private func perform(_ call: RuntimeOracle.Call, key: String? = nil, on node: Node) async
+  private func perform(
+    _ call: RuntimeOracle.Call, key: String? = nil, on node: Node, _ oracle: RuntimeOracle
+  ) async
     -> RuntimeOracle.Outcome
   {
     do {
       if call.input == .read {
-        return .completed(.value(try await read(node).values[call.key].map(UInt64.init)))
+        return .completed(.value(try await read(node, oracle).values[call.key].map(UInt64.init)))
       }
       return call.outcome(previous: try await node.perform(call.command, idempotencyKey: key))
     } catch {
@@ -79,7 +108,8 @@ where Machine.Command == [Int], Machine.Output == Int {
     var result = RuntimeOracle.Outcome.rejected
     for _ in 0..<5 {
       if result == .unknown { oracle.count(.retry) }
-      let attempt = await perform(call, key: key, on: cluster.nodes[cluster.randomNode(&random)])
+      let node = cluster.nodes[cluster.randomNode(&random)]
+      let attempt = await perform(call, key: key, on: node, oracle)
       switch (result, attempt) {
       case (.completed, .completed) where result != attempt:
         oracle.recordViolation("idempotency key \(key) returned \(result) and then \(attempt)")

@@ -29,6 +29,8 @@ import Testing
       Checkpoint(rows: committed.withLock { $0.rows.map { Checkpoint.Row(id: $0, value: $1) } })
     }
 
+    func hasData() -> Bool { sum != 0 }
+
     func apply(_ batch: CommandBatch<Int, Int>) async throws -> [Int] {
       if bug == .waitsForItsNode { try await node.withLock { $0 }?.takeSnapshot() }
       var next = committed.withLock { $0 }

@@ -17,6 +17,8 @@ package final class Applier: @unchecked Sendable {
 
   package let kind: ReplicaKind
   package let timestamping: (any LeaderTimestamped.Type)?
+  /// See `ReplicaState.hasInitialState`.
+  let hasInitialState: Bool
   /// Nil after a failure or a shutdown.
   private var state: (any ReplicaState)?
   private var applied: LogIndex = 0
@@ -32,6 +34,7 @@ package final class Applier: @unchecked Sendable {
 
   package init(_ state: any ReplicaState) {
     (self.state, kind, timestamping) = (state, state.kind, state.timestamping)
+    hasInitialState = state.hasInitialState
   }
 
   /// Loads the state at startup, and restores the snapshot if it is newer.
@@ -42,8 +45,8 @@ package final class Applier: @unchecked Sendable {
       try state.open(group: group, incarnation: incarnation) {
         guard let snapshot, snapshot.info.position.index > 0 else { return nil }
         var reader = StateReader(snapshot.stateReader)
-        _ = try StateHeader(from: &reader, expecting: kind)
-        return (snapshot.info.position.index, reader)
+        let header = try StateHeader(from: &reader, expecting: kind)
+        return (snapshot.info.position.index, header.control, reader)
       }
     }
     if let snapshot { try restore(snapshot) }
@@ -108,6 +111,7 @@ package final class Applier: @unchecked Sendable {
       case .noop: try [ControlEntry](inNoop: entry.payload)
       default: []
       }
+    if entry.index == 1 { try requireInitialState(in: controls) }
     // A control entry finds the effects of exactly the entries before it, even in a database.
     if !controls.isEmpty { try state.finishBatch(at: entry.index - 1) }
     for control in controls { try apply(control, at: entry.index, to: state) }
@@ -118,6 +122,8 @@ package final class Applier: @unchecked Sendable {
     switch entry {
     case .retention(let command): state.apply(command, at: index)
     case .version(let version): state.control.version = max(state.control.version, version)
+    case .initialState(let bytes):
+      if index == 1 { _ = try restore(state, from: StateReader(bytes), at: index) }
     }
   }
 
@@ -127,15 +133,19 @@ package final class Applier: @unchecked Sendable {
     // requested the snapshot because an entry was unreadable, but has since been able to apply that
     // entry.
     guard index > applied else { return }
-    applied = try mutate { state in
-      var reader = StateReader(snapshot.stateReader)
-      state.control = try StateHeader(from: &reader, expecting: kind).control
-      return try state.restore(from: reader, at: index)
-    }
+    applied = try mutate { try restore($0, from: StateReader(snapshot.stateReader), at: index) }
     // Fail the proposers whose entries the snapshot covers. This node did not apply those entries,
     // so it has no outputs for them.
     failProposers { $0.index <= applied }
     completeReadyReaders()
+  }
+
+  private func restore(_ state: any ReplicaState, from reader: StateReader, at index: LogIndex)
+    throws -> LogIndex
+  {
+    var reader = reader
+    state.control = try StateHeader(from: &reader, expecting: kind).control
+    return try state.restore(from: reader, at: index)
   }
 
   /// Captures the state for a snapshot.
@@ -150,7 +160,7 @@ package final class Applier: @unchecked Sendable {
   }
 
   /// Mutates the state, and discards it if `body` throws.
-  private func mutate<Value>(_ body: (any ReplicaState) throws -> Value) throws -> Value {
+  func mutate<Value>(_ body: (any ReplicaState) throws -> Value) throws -> Value {
     guard let state else { throw StateMachineUnavailable() }
     do {
       return try body(state)
@@ -194,6 +204,8 @@ package final class Applier: @unchecked Sendable {
       for reader in waiters { reader.fail(.stopped) }
       return
     }
+    // Before entry 1, the state is this node's own initial value, and not the cluster's.
+    let index = hasInitialState ? max(index, 1) : index
     guard index > applied else { return completeReaders(waiters, state) }
     for reader in waiters { (reader.index, reader.waitingSince) = (index, time) }
     readers += waiters

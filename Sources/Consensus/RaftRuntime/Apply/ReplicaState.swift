@@ -16,11 +16,17 @@ package protocol ReplicaState: AnyObject, Sendable {
   /// The type of the state machine, if its commands contain the leader's time.
   var timestamping: (any LeaderTimestamped.Type)? { get }
 
+  /// Whether the application supplies the initial state, which must therefore be replicated.
+  var hasInitialState: Bool { get }
+  /// Throws `NodeError` if the state holds data from before this node's first start.
+  func requireNoData() throws
+  /// Makes the current state that of a new cluster at `NodeOpener.foundingPosition`.
+  func adopt(into group: UID) throws
+
   /// Loads any state that survived the last run, and returns the index of its last entry.
   ///
   /// `snapshot` opens the node's newest snapshot, if there is one.
-  func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?) throws
-    -> LogIndex
+  func open(group: UID, incarnation: UID, snapshot: () throws -> OpenedSnapshot?) throws -> LogIndex
 
   /// Applies a data entry. Unless this method throws, the state must complete `proposer` by the end
   /// of the batch.
@@ -49,13 +55,18 @@ extension ReplicaState {
   package var supportedVersion: Int { 1 }
   package func apply(_ command: RetentionCommand, at index: LogIndex) {}
   package var timestamping: (any LeaderTimestamped.Type)? { nil }
-  package func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?)
+  package func requireNoData() {}
+  package func adopt(into group: UID) {}
+  package func open(group: UID, incarnation: UID, snapshot: () throws -> OpenedSnapshot?)
     -> LogIndex
   { 0 }
   package func applyWithoutPayloads(_ stored: StoredBatch) -> Bool { false }
   package func finishBatch(at index: LogIndex) {}
   package func abandonBatch(after error: any Error) {}
 }
+
+/// A snapshot whose `StateHeader` has been read.
+package typealias OpenedSnapshot = (index: LogIndex, control: ControlState, reader: StateReader)
 
 /// The applied index of a `ReplicaState`, and the entries that the state retains.
 package struct AppliedState: Sendable {

@@ -11,12 +11,15 @@ package enum ControlEntry: Hashable, Sendable {
   case retention(RetentionCommand)
   /// Raises the active version. It has no effect unless the version is higher than the active one.
   case version(Int)
+  /// Replaces the state with the contents of a snapshot. It has an effect only in entry 1.
+  case initialState(Bytes)
 
   package init(decoding bytes: Bytes) throws(FormatError) {
     var reader = ByteReader(bytes.span)
     switch try reader.u8() {
     case 1: self = .retention(try RetentionCommand(decoding: bytes[1..<bytes.count]))
     case 2: self = .version(try reader.version())
+    case 3: self = .initialState(bytes[1..<bytes.count])
     case let type:
       throw FormatError(.unsupported, "unknown control entry \(type); upgrade this node")
     }
@@ -31,6 +34,9 @@ package enum ControlEntry: Hashable, Sendable {
     case .version(let version):
       writer.u8(2)
       writer.version(version)
+    case .initialState(let state):
+      writer.u8(3)
+      writer.bytes(state.span)
     }
     return writer.finish()
   }

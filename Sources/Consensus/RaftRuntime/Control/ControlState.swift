@@ -7,12 +7,20 @@ import LogFormat
 package struct ControlState: Hashable, Sendable {
   /// The active version. It never falls.
   package var version = 1
+  /// The fingerprint of the database that the cluster adopted, or 0 if it started without data.
+  var adoptedFingerprint: UInt64 = 0
 
   package init() {}
 
-  init(from reader: inout ByteReader) throws(FormatError) { version = try reader.version() }
+  init(from reader: inout ByteReader) throws(FormatError) {
+    version = try reader.version()
+    adoptedFingerprint = try reader.u64()
+  }
 
-  func write(to writer: inout ByteWriter) { writer.version(version) }
+  func write(to writer: inout ByteWriter) {
+    writer.version(version)
+    writer.u64(adoptedFingerprint)
+  }
 }
 
 extension ByteReader {

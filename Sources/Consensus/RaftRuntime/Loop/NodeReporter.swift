@@ -96,6 +96,8 @@ final class NodeReporter: @unchecked Sendable {
     logger.notice("cluster bootstrapped", metadata: ["group": "\(group)"])
   }
 
+  func storingInitialState() { logger.notice("storing the initial state") }
+
   func joining(through addresses: [PeerAddress]) {
     logger.notice(
       "contacting the cluster to join",

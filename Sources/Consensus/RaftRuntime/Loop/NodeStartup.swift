@@ -1,8 +1,10 @@
 import LogFormat
 import LogIO
 import LogRecovery
+import LogStorage
 import Raft
 import RaftNode
+import Synchronization
 
 /// Opens a node's log, after bootstrapping or joining a cluster if the data directory is new.
 ///
@@ -23,6 +25,8 @@ final class NodeStartup: @unchecked Sendable {
   }
 
   private var state = State.opening
+  /// Tells the state machine's lane to stop writing the initial state.
+  private let isCancelled = Atomic(false)
   private let options: ReplicatedLogOptions
   private let host: any NodeHost
   private let io: NodeIO
@@ -52,9 +56,11 @@ final class NodeStartup: @unchecked Sendable {
   }
 
   func begin() {
-    withDirectory { [host] directory in
+    withDirectory(on: .stateMachine) { [self] directory in
       var random = HostRandom(host: host)
-      return try NodeOpener.bootstrapState(of: directory, using: &random)
+      let stored = try NodeOpener.bootstrapState(of: directory, using: &random)
+      if case .bootstrapping(let file) = stored { try checkInitialState(file) }
+      return stored
     } then: { [self] stored in
       switch stored {
       case .member(let group): open(group)
@@ -66,7 +72,10 @@ final class NodeStartup: @unchecked Sendable {
 
   /// Abandons the startup without calling `completion`. Disk operations in flight still finish, but
   /// their results are ignored.
-  func cancel() { state = .finished }
+  func cancel() {
+    state = .finished
+    isCancelled.store(true, ordering: .relaxed)
+  }
 
   private func complete(_ result: Result<OpenMember, any Error>) {
     state = .finished
@@ -152,14 +161,70 @@ final class NodeStartup: @unchecked Sendable {
         let group = UID(initialConfiguration: members)
         reporter.bootstrapped(group)
         state = .opening
-        withDirectory { [options, reporter] in
-          try NodeOpener.bootstrap(
-            members, file, in: $0, options: options.node, seed: seed, reporter: reporter.storage)
+        withDirectory(on: .stateMachine) { [self] in
+          try found(members, file, in: $0, seed: seed)
         } then: { [self] in
           open(group)
         }
       case .fail(let error): fail(.bootstrapFailed, error.message)
       }
+    }
+  }
+
+  // MARK: The initial state
+
+  private var entryBytesMax: Int { options.node.engine.entryBytesMax }
+
+  /// Refuses a state that only a sole founder can replicate. The node has not agreed to a cluster
+  /// or joined one yet, so it can still be started again as a sole founder.
+  private func checkInitialState(_ file: BootstrapFile) throws {
+    let founderCount = file.initialConfiguration?.members.count ?? options.peers.count
+    guard !options.join.isEmpty || founderCount > 1 else { return }
+    try handlingInitialState {
+      try applier.requireNoData()
+      if options.join.isEmpty { _ = try applier.firstEntries(entryBytesMax: entryBytesMax) }
+    }
+  }
+
+  /// Creates the log of a founder. This repeats after a crash until its snapshot is durable.
+  private func found(
+    _ members: Configuration, _ file: BootstrapFile, in directory: any StorageDirectory,
+    seed: UInt64
+  ) throws {
+    try handlingInitialState {
+      let group = UID(initialConfiguration: members)
+      let state =
+        members.members.count == 1
+        ? try applier.foundingState(of: group, entryBytesMax: entryBytesMax) : nil
+      if state != nil { reporter.storingInitialState() }
+      try NodeOpener.bootstrap(
+        members, file, in: directory, options: options.node, seed: seed,
+        reporter: reporter.storage, state: state
+      ) { [self] in
+        if isCancelled.load(ordering: .relaxed) { throw ReplicatedLogError.stopped }
+      }
+    }
+  }
+
+  /// The control entries that this node needs if it becomes the cluster's first leader.
+  private func firstEntries(of node: borrowing OpenedNode) throws -> [ControlEntry] {
+    guard node.engine.lastIndex == 0, node.snapshotIndex == 0 else { return [] }
+    do {
+      return try handlingInitialState { try applier.firstEntries(entryBytesMax: entryBytesMax) }
+    } catch  where node.snapshot == nil {
+      // A joining node has no snapshot, and its own initial value may be of any size.
+      return []
+    }
+  }
+
+  /// Converts the application's errors.
+  private func handlingInitialState<Value>(_ body: () throws -> Value) throws -> Value {
+    do {
+      return try body()
+    } catch  where !(error is NodeError || error is LogError) {
+      throw NodeError(
+        code: .stateMachine,
+        message: "the state machine cannot provide its initial state: \(error)")
     }
   }
 
@@ -206,7 +271,10 @@ final class NodeStartup: @unchecked Sendable {
         reporter: reporter.storage)
       let findings = opened.findings
       let applied = try openStateMachine(of: opened, group: group)
-      return (makeMember(opened.start(applied: applied, seed: ~seed, at: now)), findings)
+      let opening = try firstEntries(of: opened)
+      let member = makeMember(opened.start(applied: applied, seed: ~seed, at: now))
+      member.openingPayload = opening.noopPayload(of: applier.kind)
+      return (member, findings)
     } then: { [self] (member: OpenMember, findings: [Finding]) in
       for finding in findings {
         reporter.count(finding, addsCorruptFile: member.damage.record(finding))

@@ -11,6 +11,7 @@ package final class RetentionReplica: ReplicaState, @unchecked Sendable {
   package init() {}
 
   package var kind: ReplicaKind { .log }
+  package var hasInitialState: Bool { false }
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) {
     state.append(entry.index...entry.index)

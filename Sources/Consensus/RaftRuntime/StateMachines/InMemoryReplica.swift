@@ -20,6 +20,7 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
   }
 
   package var kind: ReplicaKind { .inMemory }
+  package var hasInitialState: Bool { !(Machine.self is any InitiallyEmpty.Type) }
   package var supportedVersion: Int { Machine.supportedVersion }
   package var timestamping: (any LeaderTimestamped.Type)? {
     Machine.self as? any LeaderTimestamped.Type

@@ -58,11 +58,58 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   package var kind: ReplicaKind { .persistent }
   package var supportedVersion: Int { Machine.supportedVersion }
 
-  package func open(group: UID, incarnation: UID, snapshot: () throws -> (LogIndex, StateReader)?)
+  package var hasInitialState: Bool { true }
+
+  package func requireNoData() throws {
+    if let stored = try loadCheckpoint() { throw NodeError(newLogWithDatabaseOf: stored.group) }
+    if try hasData() { throw NodeError.dataWithoutCheckpoint }
+  }
+
+  package func adopt(into group: UID) throws {
+    self.group = group
+    let index = NodeOpener.foundingPosition.index
+    if let stored = try loadCheckpoint() {
+      // An earlier attempt leaves a checkpoint, but no command or migration has followed it.
+      guard stored.index == index, control.version == 1 else {
+        throw NodeError(newLogWithDatabaseOf: stored.group)
+      }
+    } else if try hasData() {
+      control.adoptedFingerprint = try fingerprint()
+    }
+    unverifiedTransactions = 2
+    try finishBatch(at: index)
+  }
+
+  private func hasData() throws -> Bool {
+    try executor.run { [machine] in try await machine.hasData() }
+  }
+
+  /// The size and checksum of a snapshot of the database, which is streamed and not stored.
+  private func fingerprint() throws -> UInt64 {
+    let capture = try executor.run { [machine] in try await machine.snapshot() }
+    var (count, checksum): (UInt64, UInt32) = (0, 0)
+    var writer = StateWriter { block in
+      count += UInt64(block.count)
+      checksum = CRC32C.extend(checksum, with: block.span)
+    }
+    try capture(&writer)
+    try writer.flush()
+    return count << 32 | UInt64(checksum)
+  }
+
+  package func open(group: UID, incarnation: UID, snapshot: () throws -> OpenedSnapshot?)
     throws -> LogIndex
   {
     self.group = group
     guard let stored = try loadCheckpoint() else {
+      if try hasData() {
+        // A power failure can undo every transaction since the adoption. The snapshot descends from
+        // that database, so restoring it loses nothing.
+        let adopted = try snapshot()?.control.adoptedFingerprint ?? 0
+        guard adopted != 0, try fingerprint() == adopted else {
+          throw NodeError.dataWithoutCheckpoint
+        }
+      }
       unverifiedTransactions = 2
       return 0
     }
@@ -76,7 +123,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       }
     } else {
       // The node may have crashed between restoring a snapshot and rebinding the database.
-      guard case (stored.index, var reader)? = try snapshot(),
+      guard case (stored.index, _, var reader)? = try snapshot(),
         try reader.readGroup() == stored.group
       else {
         throw NodeError(
@@ -213,6 +260,25 @@ extension StateReader {
 }
 
 extension NodeError {
+  private static let adoptionProcedure =
+    "start one node on it with an empty data directory, without `join` and without other "
+    + "`members`, and then add nodes with empty databases"
+
+  fileprivate static let dataWithoutCheckpoint = NodeError(
+    code: .foreignDatabase,
+    message: "the state machine's database has data but no checkpoint, and was not modified. To "
+      + "replicate that data, \(adoptionProcedure). To run this node with its cluster's data "
+      + "instead, give it an empty database")
+
+  fileprivate init(newLogWithDatabaseOf group: UID) {
+    self.init(
+      code: .foreignDatabase,
+      message:
+        "the state machine's database belongs to cluster \(group), but the data directory is "
+        + "new. Use the directory that belongs to the database, or an empty database. To found "
+        + "another cluster on the database, delete its checkpoint rows, \(Self.adoptionProcedure)")
+  }
+
   fileprivate init(foreignDatabase problem: String) {
     self.init(
       code: .foreignDatabase,

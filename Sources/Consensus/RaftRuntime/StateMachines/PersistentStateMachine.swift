@@ -3,9 +3,10 @@ public import LogStorage
 
 /// State in a database that is replicated by applying the same commands, in order, on every node.
 ///
-/// Each node has its own database, which must be empty when the node first starts. The state
-/// machine stores a `Checkpoint` in the same transaction as the effects of each batch. After a
-/// restart, the node continues from that checkpoint, so each command takes effect exactly once.
+/// Each node has its own database, which must be empty when the node first starts, unless the node
+/// founds a cluster by itself. The state machine stores a `Checkpoint` in the same transaction as
+/// the effects of each batch. After a restart, the node continues from that checkpoint, so each
+/// command takes effect exactly once.
 ///
 /// Like a `StateMachine`, it must be deterministic, and only `apply` and `restore` may change the
 /// database.
@@ -23,6 +24,15 @@ public protocol PersistentStateMachine<Command, Output>: StateMachineProtocol, S
   ///
   /// - Throws: Any error, to halt this node.
   func lastCheckpoint() async throws -> Checkpoint?
+
+  /// Returns whether the database holds anything that a newly created one does not.
+  ///
+  /// The node calls this method at startup if the database has no checkpoint. The sole founder of
+  /// a cluster adopts such data as the initial state. Any other node fails with
+  /// `NodeError.Code.foreignDatabase`, and leaves the database untouched.
+  ///
+  /// - Throws: Any error, to halt this node.
+  func hasData() async throws -> Bool
 
   /// Applies committed commands and saves `batch.checkpoint(outputs)`, in one transaction.
   ///
@@ -42,7 +52,8 @@ public protocol PersistentStateMachine<Command, Output>: StateMachineProtocol, S
   ///
   /// - Returns: A closure that writes the database as of this call. The node may discard it without
   ///   calling it.
-  /// - Throws: Any error, to abandon this snapshot. The node keeps running.
+  /// - Throws: Any error, to abandon this snapshot. The node keeps running, unless it is founding a
+  ///   cluster and needs the snapshot to replicate the initial state.
   func snapshot() async throws -> StateCapture
 
   /// Atomically replaces the entire database, including the checkpoint rows, with a snapshot.

@@ -78,7 +78,8 @@ public protocol StateMachine<Command, Output>: StateMachineProtocol {
   ///
   /// - Returns: A closure that writes the captured state while later commands are applied. The node
   ///   may discard it without calling it.
-  /// - Throws: Any error, to abandon this snapshot. The node keeps running.
+  /// - Throws: Any error, to abandon this snapshot. The node keeps running, unless it is founding a
+  ///   cluster and needs the snapshot to replicate the initial state.
   func snapshot() throws -> StateCapture
 
   /// Replaces the entire state with the contents of a snapshot.
@@ -127,6 +128,9 @@ extension RelocatingStateMachine {
   /// The getter of `snapshotBytesEstimate`. Casting it once avoids boxing the state for each batch.
   static var estimator: Any { { (machine: Self) in machine.snapshotBytesEstimate } }
 }
+
+/// A state machine that starts empty on every node, so that its initial state is not replicated.
+package protocol InitiallyEmpty {}
 
 /// A state machine whose commands contain the time of the leader's wall clock.
 package protocol LeaderTimestamped: SendableMetatype {

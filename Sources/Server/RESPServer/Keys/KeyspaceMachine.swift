@@ -8,7 +8,7 @@ import Synchronization
 ///
 /// Blocked stream readers are woken only between transactions, so they never see a partially
 /// applied transaction.
-package struct KeyspaceMachine: StateMachine, RelocatingStateMachine {
+package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyEmpty {
   /// The result of applying a transaction.
   package struct Output: Sendable {
     /// The log index of the transaction.
