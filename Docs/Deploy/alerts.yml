@@ -141,6 +141,12 @@ groups:
         annotations:
           summary: The node cannot restore damaged data. Start all members; run `raftlog status`.
 
+      - alert: RaftlogReplicasDiffer
+        expr: raftlog_differing_replicas > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Members have different data. Run `raftlog status`, and replace those that it names.
+
       # Assumes the default of --scrub-every, 24 hours.
       - alert: RaftlogScrubStalled
         expr: >-

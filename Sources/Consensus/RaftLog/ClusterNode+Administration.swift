@@ -155,4 +155,25 @@ extension ClusterNode {
       try await runtime.scrub()
     }
   }
+
+  /// Compares the states of all members while the cluster runs. Call this on any member.
+  ///
+  /// The node appends an entry, and each member hashes its state at that entry in the background:
+  /// the state machine's `digest()`, the idempotency keys and the retained entries. The call waits
+  /// for a member until it has been silent for 5 seconds, or has made no progress for a minute.
+  /// Calls that arrive during a comparison share the next one.
+  ///
+  /// A difference stops no node. The members log it, and report it in `Status.differingReplicas`
+  /// and the metric `raftlog.differing_replicas`.
+  ///
+  /// - Returns: The members that agree, differ or did not answer. Neither of the last two causes an
+  ///   error, so check `ReplicaComparison.isConsistent`.
+  /// - Throws: `invalidRequest` if this node's state machine does not implement `digest()`.
+  ///   `notLeader`, `unknownOutcome`, `overloaded` or `storage` if the entry could not be appended.
+  ///   It is always safe to try again.
+  public func verifyReplicas() async throws(ReplicatedLogError) -> ReplicaComparison {
+    try await request("verifyReplicas") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.verifyReplicas()
+    }
+  }
 }

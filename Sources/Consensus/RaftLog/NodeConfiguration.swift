@@ -83,6 +83,7 @@ public struct NodeConfiguration: Sendable {
   public var metrics: any MetricsFactory = MetricsSystem.factory
   /// The swift-distributed-tracing backend that receives a span for each request.
   public var tracer: any Tracer = InstrumentationSystem.tracer
+  package var outputObserver: OutputObserver?
 
   /// Creates a configuration with the default options and the global logging, metrics and tracing
   /// backends. See the properties for the meaning of the parameters.

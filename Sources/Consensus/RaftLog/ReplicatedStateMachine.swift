@@ -25,7 +25,8 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     configuration: NodeConfiguration
   ) where Machine: StateMachine {
     self.codec = codec.command
-    super.init(configuration, state: InMemoryReplica(machine, codec: codec))
+    let state = InMemoryReplica(machine, codec: codec, observer: configuration.outputObserver)
+    super.init(configuration, state: state)
   }
 
   /// Creates a node for state in a database. It has no effect until it is run.
@@ -41,9 +42,9 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   ) where Machine: PersistentStateMachine {
     self.codec = codec.command
     let executor = BlockingExecutor()
-    super.init(
-      configuration, state: PersistentReplica(machine, codec: codec, executor: executor),
-      executor: executor)
+    let state = PersistentReplica(
+      machine, codec: codec, executor: executor, observer: configuration.outputObserver)
+    super.init(configuration, state: state, executor: executor)
   }
 
   // MARK: Commands

@@ -287,6 +287,14 @@ package final class NodeHandle: Sendable {
     try await administer { $0.scrub($1) }
   }
 
+  package func verifyReplicas() async throws(ReplicatedLogError) -> ReplicaComparison {
+    let shared = try await waitingForLeader(isForwarded: true) { reply in
+      if !host.execute({ [loop] in loop.compareReplicas(reply) }) { reply.fail(.stopped) }
+    }
+    guard let result = await shared.resultUnlessCancelled() else { throw .cancelled }
+    return try result.get()
+  }
+
   /// Runs an administrative request on the event loop, without forwarding it to the leader.
   private func administer<Value: Sendable>(
     _ request: @escaping @Sendable (NodeDriver, Reply<Value>) -> Void

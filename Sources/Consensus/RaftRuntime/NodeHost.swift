@@ -19,11 +19,15 @@ package enum HostLane: Hashable, Sendable, CaseIterable {
   case stateMachine
   /// Runs slow reads on a copy of the state. Its thread starts on first use.
   case query
+  /// Hashes the state for comparisons, which can take long. Its thread starts on first use.
+  case digest
   /// Calls the archive's store, which may block indefinitely. Its thread starts on first use.
   case archive
 
   /// The lanes that every node uses, and that a shutdown waits for.
-  package static var essential: [HostLane] { allCases.filter { $0 != .query && $0 != .archive } }
+  package static var essential: [HostLane] {
+    allCases.filter { ![.query, .digest, .archive].contains($0) }
+  }
 }
 
 /// The environment of a node: an event loop, clocks, lanes for blocking work and the network.

@@ -153,6 +153,9 @@ extension ReplicatedLogError {
   static let stateMachineStalled = ReplicatedLogError(
     Readiness(.stateMachineStalled, "the state machine, or a read of the log for it, is blocked"))
 
+  static let noDigest = ReplicatedLogError(
+    .invalidRequest, "the state machine has no digest; implement digest() to compare replicas")
+
   static let starting = ReplicatedLogError(
     .notLeader,
     "the node is still recovering its log or forming its cluster; a new cluster forms only when "

@@ -5,7 +5,7 @@ public struct SimulationError: Error, Sendable, CustomStringConvertible {
     /// The name of the code.
     public let description: String
 
-    /// Two replicas have different states after applying the same entries.
+    /// Two replicas have different states or outputs after applying the same entries.
     public static let diverged = Code(description: "diverged")
     /// A node has failed, for example because its state machine threw an error.
     public static let nodeFailed = Code(description: "nodeFailed")

@@ -14,7 +14,8 @@ extension TestCluster {
     var lastError: (any Error)?
   }
 
-  /// Runs a workload under random faults, and checks that all replicas have the same state.
+  /// Runs a workload under random faults, and checks that all replicas have the same state and
+  /// compute the same outputs.
   ///
   ///     let total = try await cluster.runWithFaults { node, random in
   ///       try await node.perform(.random(in: 1...10, using: &random))
@@ -25,8 +26,10 @@ extension TestCluster {
   /// In each round, clients call `workload` repeatedly while nodes crash, lose power, are
   /// partitioned, take snapshots and transfer leadership. The faults then end, and the states are
   /// compared. They are compared again after one node has restarted from a new snapshot. This finds
-  /// state changes that are not deterministic and snapshots that omit part of the state. Outputs
-  /// are not compared.
+  /// state changes that are not deterministic and snapshots that omit part of the state.
+  ///
+  /// The output of each command is compared whenever a node applies or replays it: with `==`, or
+  /// property by property if it is not `Equatable`.
   ///
   /// All replicas share one process, so a dependence on the host or on Swift's per-process hash
   /// seed can go unnoticed.
@@ -52,12 +55,16 @@ extension TestCluster {
     }
     let load = Load()
     var result: State?
+    outputs.setEnabled(true)
+    defer { outputs.setEnabled(false) }
     for _ in 0..<rounds {
       result = try await run { [self] in
         do {
           let ids = try await self[findLeader()].status()?.members.map(\.id) ?? nodes
           try await runRound(on: ids, clients: clients, load, workload)
-          return try await verifyReplicas(ids, state)
+          let final = try await verifyReplicas(ids, state)
+          if let difference = outputs.firstDifference { throw error(.diverged, difference) }
+          return final
         } catch let failure where !(failure is SimulationError) {
           throw nodeFailure
             ?? error(.workloadFailed, "the workload failed: \(failure)", cause: failure)

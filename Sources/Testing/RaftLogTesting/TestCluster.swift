@@ -37,6 +37,7 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   let world: SimulatedWorld
   /// The faults that `runWithFaults` has injected.
   var faultLog: [String] = []
+  let outputs = OutputComparison()
   private let initialIDs: [NodeID]
   private let makeNode: (NodeConfiguration) throws -> Node
   private var members: [NodeID: Member] = [:]
@@ -95,6 +96,7 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
     if !isInitialMember { configuration.join = nodes.filter { $0 != id }.map(address) }
     configuration.options = .small
     configuration.logger = Logger(label: "raftlog") { _ in SwiftLogNoOpLogHandler() }
+    configuration.outputObserver = { [outputs] in outputs.record($1, at: $0, of: id) }
     let node = try makeNode(configuration)
     guard node.configuration.members == configuration.members, node.configuration.id == id,
       node.outcome == nil, !members.values.contains(where: { $0.node === node })

@@ -167,6 +167,18 @@ tests:
           - {labels: '{alertname="RaftlogDamageNotRepaired", instance="a"}', value: 1}
           - {labels: '{alertname="RaftlogDamageNotRepaired", instance="c"}', value: 1}
 
+  - name: replicas that differ
+    interval: 1m
+    input_series:
+      - *ready
+      - {series: 'raftlog_differing_replicas{instance="a"}', values: 0x8 1x7}
+      - {series: 'raftlog_differing_replicas{instance="b"}', values: 1x8 0x7}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RaftlogReplicasDiffer", instance="a"}', value: 1}
+
   - name: scrubbing, where a new target gets a full cycle
     interval: 1m
     input_series:

@@ -230,6 +230,7 @@ SERVER = [
     command("250 x RAFT ADD 4 <text>", "-ERR invalid address"),
     command("RAFT SNAPSHOT", ":N"),
     command("RAFT SCRUB", "*2 :N :0"),
+    command("RAFT VERIFY", "+replicas compared"),
     command("<key> a", "-ERR unknown command"),
     command("unknown max[<new-key>]", "-ERR unknown command"),
     command("EXISTS excess[key:%]", ":N | -ERR the command has N arguments"),

@@ -27,6 +27,15 @@ struct Registers: StateMachine, Codable, Sendable {
     values[command[0]] = command.count == 2 ? command[1] : previous + 1
     return previous
   }
+
+  func digest() -> StateDigest {
+    { [values] hasher in
+      try hasher.combine(unordered: values) { hasher, register in
+        try hasher.combine(register.key)
+        try hasher.combine(register.value)
+      }
+    }
+  }
 }
 
 /// `Registers` in a simulated database, whose transactions are atomic but not synced.
@@ -72,6 +81,8 @@ final class RegisterDatabase: PersistentStateMachine {
   func snapshot() -> StateCapture {
     { [contents] in try $0.write(LogCodec.json(Contents.self).encode(contents)) }
   }
+
+  func digest() -> StateDigest { registers.digest() }
 
   func restore(from reader: inout StateReader) throws {
     commit(try LogCodec.json(Contents.self).decode(reader.readAll()))

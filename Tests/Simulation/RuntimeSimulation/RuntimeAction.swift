@@ -8,7 +8,7 @@ package struct RuntimeAction: Sendable {
     case stallLane, fillDisk
     /// These last until the next action of the same kind, and therefore into the liveness phase.
     case setRoundTrip, setWriteLatency
-    case transferLeadership, changeMembers, snapshot
+    case transferLeadership, changeMembers, snapshot, compareReplicas
   }
 
   let kind: Kind

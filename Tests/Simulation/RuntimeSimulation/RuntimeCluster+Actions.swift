@@ -51,6 +51,12 @@ extension RuntimeCluster {
     case .transferLeadership: transferLeadership(to: node)
     case .changeMembers: try changeMembers(node, &random)
     case .snapshot: request(.snapshot) { try await log.takeSnapshot() }
+    case .compareReplicas:
+      for _ in 0...random.next(below: 3) {
+        request(.comparison) { [self, log = nodes[randomNode(&random)]] in
+          try await compareReplicas(on: log)
+        }
+      }
     }
   }
 
@@ -109,6 +115,16 @@ extension RuntimeCluster {
         oracle.note("\(event) request failed: \(error)")
       }
     }
+  }
+
+  /// Runs a comparison, which may miss members under faults, but must never find a difference.
+  @discardableResult
+  func compareReplicas(on node: ClusterNode) async throws -> ReplicaComparison {
+    let result = try await node.verifyReplicas()
+    oracle.note("\(result)")
+    if !result.differing.isEmpty { oracle.recordViolation("\(result)") }
+    if !result.unanswered.isEmpty { oracle.count(.incompleteComparison) }
+    return result
   }
 
   private func transferLeadership(to target: NodeID) {

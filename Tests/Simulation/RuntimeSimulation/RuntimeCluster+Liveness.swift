@@ -81,6 +81,12 @@ extension RuntimeCluster {
       let readiness = await nodes[member.id].readiness()
       guard readiness.isReady else { return "node \(member.id) is not ready: \(readiness)" }
     }
-    return states.count == 1 ? nil : "the members have different values"
+    guard states.count == 1 else { return "the members have different values" }
+    do {
+      let result = try await compareReplicas(on: nodes[members[0].id])
+      return result.agreeing == members.map(\.id).sorted() ? nil : "\(result)"
+    } catch {
+      return "the replicas cannot be compared: \(error)"
+    }
   }
 }

@@ -30,6 +30,8 @@ enum RuntimeEvent: String, SimulationEvent, CaseIterable {
   case transfer = "leadership transfers"
   case membershipChange = "membership changes"
   case snapshot = "requested snapshots"
+  case comparison = "comparisons of replicas under faults"
+  case incompleteComparison = "comparisons that a member did not answer"
   case installWithRetainedEntries = "snapshots installed with retained entries"
   case crash = "process crashes"
   case powerCut = "power failures"

@@ -10,7 +10,7 @@ package import RaftSimulation
 /// methods of `RuntimeCluster` check liveness:
 ///
 /// - `converge`: every request completes although clients have no timeouts, and every member
-///   becomes ready, accepts a write and returns the same state.
+///   becomes ready, accepts a write, returns the same state and agrees in a comparison of replicas.
 /// - `checkOutage`, in one run of eight: a disabled member is not ready, and ends its requests.
 /// - `checkProgress`, in half of the runs: the cluster works under a fault that does not end.
 /// - `checkArchive`, with an odd seed: the archive reaches the commit index and can be restored.

@@ -74,6 +74,33 @@ import Testing
     #expect(try await failure(bug, seed: seed).description == error.description)
   }
 
+  /// The state is the same on all nodes, and so is a set in the output, whatever its order.
+  struct Echo: StateMachine, Codable {
+    struct Output: Codable { let items: Set<Int>, node: NodeID }
+
+    var id: NodeID
+
+    func apply(_ count: Int, context: CommandContext) -> Output {
+      Output(items: Set(0..<count), node: id)
+    }
+  }
+
+  @Test(arguments: [false, true]) func outputsAreCompared(dependOnNode: Bool) async throws {
+    let cluster = try TestCluster {
+      ReplicatedStateMachine(Echo(id: dependOnNode ? $0.id : 0), codec: .json, configuration: $0)
+    }
+    do {
+      try await cluster.runWithFaults(rounds: 1) { node, _ in
+        try await node.perform(20)
+      } comparing: { _ in
+        true
+      }
+      #expect(!dependOnNode)
+    } catch let error as SimulationError {
+      #expect(dependOnNode && error.code == .diverged && error.message.contains("output.node is"))
+    }
+  }
+
   @Test func differenceNamesTheFirstField() {
     struct State: Equatable { var locks: [String: [Int]] }
     let common = State(locks: ["a": [1], "b": [1, 2]])

@@ -80,6 +80,20 @@ public struct Jobs: PersistentStateMachine {
     }
   }
 
+  // MARK: Comparison
+
+  public func digest() throws -> StateDigest {
+    let frozen = try pool.makeSnapshot()  // Begins a read transaction.
+    return { hasher in
+      try frozen.read { db in
+        let rows = try Row.fetchCursor(db, sql: "SELECT * FROM job ORDER BY id")
+        while let row = try rows.next() {
+          for (_, value) in row { try hasher.combine(value.description) }
+        }
+      }
+    }
+  }
+
   // MARK: Snapshots
 
   public func snapshot() throws -> StateCapture {

@@ -35,3 +35,15 @@ struct Inventory: StateMachine, Codable, Sendable {
     return .done
   }
 }
+
+extension Inventory {
+  func digest() -> StateDigest {
+    { [available, reservations] hasher in
+      try hasher.combine(available)
+      try hasher.combine(unordered: reservations) { hasher, reservation in
+        try hasher.combine(reservation.key)
+        try hasher.combine(reservation.value.timeIntervalSinceReferenceDate)
+      }
+    }
+  }
+}

@@ -18,6 +18,20 @@ final class SimulationTests: Sendable {
     #expect(try cluster.read { $0.available } == 0)
   }
 
+  @Test func inventoriesAgree() async throws {
+    let cluster = try TestCluster { configuration in
+      ReplicatedStateMachine(Inventory(), codec: .json, configuration: configuration)
+    }
+    try cluster.perform(.restock(count: 9))
+    for _ in 1...8 { try cluster.perform(.reserve(until: .distantFuture)) }
+    let inventory = cluster[1]
+    try await cluster.run {
+      let result = try await inventory.verifyReplicas()
+      if !result.isConsistent { print(result.differing, result.unanswered) }
+      #expect(result.agreeing == [1, 2, 3])
+    }
+  }
+
   @Test func reservationExpiresInSimulatedTime() throws {
     let cluster = try TestCluster { configuration in
       ReplicatedStateMachine(Inventory(), codec: .json, configuration: configuration)
@@ -58,6 +72,7 @@ final class SimulationTests: Sendable {
     }
     #expect(Set(tasks).count == tasks.count)
     #expect(!tasks.isEmpty)
+    #expect(try await cluster.run { try await cluster[1].verifyReplicas() }.differing.isEmpty)
   }
 
   @Test func consumerResumesOnAnotherNode() async throws {

@@ -85,6 +85,10 @@ public struct Status: Hashable, Sendable {
   /// that it has been connected to since it started. `RaftCore` leaves this empty for its runtime
   /// to fill in.
   public var clientAddresses: [NodeID: String] = [:]
+  /// The members whose states differed in the latest comparison that found a difference. It is
+  /// empty again after a comparison in which all members agree, and after this node restarts.
+  /// `RaftCore` leaves this empty for its runtime to fill in.
+  public var differingReplicas: [NodeID] = []
 
   /// The current term.
   public var term: Term { hardState.term }

@@ -16,6 +16,8 @@ public struct ProtocolViolation: Error, Hashable, Sendable, CustomStringConverti
     /// Replies from one member carry different boots with the same boot counter. This means that
     /// the member's data directory was copied or restored from a backup.
     case conflictingBoots
+    /// The contents of a comparison message cannot be decoded.
+    case invalidComparison
   }
 
   /// The rule that was violated.

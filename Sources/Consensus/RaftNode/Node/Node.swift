@@ -467,7 +467,7 @@ extension Message {
     case .proposeReply(let reply): if case .done = reply.outcome { false } else { true }
     case .preVoteReply, .voteReply, .appendReply, .chunkReply: true
     case .preVote, .vote, .append, .chunk, .timeoutNow, .read, .readReply, .propose, .repair,
-      .repairReply:
+      .repairReply, .comparison:
       false
     }
   }

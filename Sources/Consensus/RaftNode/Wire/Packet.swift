@@ -48,6 +48,7 @@ package import Raft
 ///     14 repair          first index, last index, partial batch flag
 ///     15 repair reply    first index, compacted index, term, loss flag             batches
 ///     16 segment         segment, offset, epoch, first contact index, u32 CRC32C   chunk
+///     17 comparison      see `ComparisonMessage`
 ///
 /// The compound fields are:
 ///
@@ -110,6 +111,7 @@ enum PacketKind: UInt8 {
   case repair = 14
   case repairReply = 15
   case segment = 16
+  case comparison = 17
 }
 
 /// The wire codes for the outcome of a forwarded proposal.

@@ -14,6 +14,11 @@ struct PacketReader: ~Escapable {
   var remaining: Int { reader.remaining }
 
   @_lifetime(self: copy self)
+  mutating func remainder() throws(FormatError) -> Bytes {
+    Bytes(copying: try reader.span(reader.remaining))
+  }
+
+  @_lifetime(self: copy self)
   private mutating func flag() throws(FormatError) -> Bool {
     let offset = reader.offset
     let value = try reader.u8()

@@ -15,6 +15,15 @@ package final class Applier: @unchecked Sendable {
   /// The uncompressed size after which a batch is finished, even if more entries have been read.
   private static let batchBytesMax = 1 << 20
 
+  /// A state at the entry of a comparison.
+  struct DigestCapture {
+    let applied: AppliedState
+    let supportedVersion: Int
+    let digest: StateDigest
+  }
+
+  typealias DigestHandler = @Sendable (Result<DigestCapture, any Error>) -> Void
+
   package let kind: ReplicaKind
   package let timestamping: (any LeaderTimestamped.Type)?
   /// See `ReplicaState.hasInitialState`.
@@ -28,6 +37,7 @@ package final class Applier: @unchecked Sendable {
   private var lastAwaitedIndex: LogIndex = 0
   private var readers: [AnyReadWaiter] = []
   private let startedIndex = Atomic<LogIndex>(0)
+  private let digestHandlers = Mutex<[UInt64: DigestHandler]>([:])
 
   /// A number that increases with each entry that is passed to the state. Thread-safe.
   var steps: UInt64 { startedIndex.load(ordering: .relaxed) }
@@ -122,6 +132,9 @@ package final class Applier: @unchecked Sendable {
     switch entry {
     case .retention(let command): state.apply(command, at: index)
     case .version(let version): state.control.version = max(state.control.version, version)
+    case .comparison(let id):
+      let handler = digestHandlers.withLock { $0.removeValue(forKey: id) }
+      handler?(Result { try captureDigest(of: state, at: index) })
     case .initialState(let bytes):
       if index == 1 { _ = try restore(state, from: StateReader(bytes), at: index) }
     }
@@ -157,6 +170,22 @@ package final class Applier: @unchecked Sendable {
       try capture(&writer)
     }
     return (state.summary(at: applied), write)
+  }
+
+  /// Sets or removes the closure that receives the state at the entry of a comparison. Thread-safe.
+  func setDigestHandler(for id: UInt64, _ handler: DigestHandler?) {
+    digestHandlers.withLock { $0[id] = handler }
+  }
+
+  private func captureDigest(of state: any ReplicaState, at index: LogIndex) throws -> DigestCapture
+  {
+    let (version, digest) = (state.control.version, try state.digest())
+    return DigestCapture(
+      applied: state.summary(at: index), supportedVersion: state.supportedVersion
+    ) {
+      try $0.combine(version)
+      try digest(&$0)
+    }
   }
 
   /// Mutates the state, and discards it if `body` throws.

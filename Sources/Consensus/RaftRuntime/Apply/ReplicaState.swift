@@ -46,6 +46,8 @@ package protocol ReplicaState: AnyObject, Sendable {
   func summary(at index: LogIndex) -> AppliedState
 
   func capture() throws -> StateCapture
+  /// Captures the state for a comparison, between batches.
+  func digest() throws -> StateDigest
 
   /// Restores a snapshot that ends at `index`, and returns the index of the state's last entry.
   func restore(from reader: StateReader, at index: LogIndex) throws -> LogIndex
@@ -67,6 +69,9 @@ extension ReplicaState {
 
 /// A snapshot whose `StateHeader` has been read.
 package typealias OpenedSnapshot = (index: LogIndex, control: ControlState, reader: StateReader)
+
+/// Receives the index and the output of each command that a replica applies, for tests.
+package typealias OutputObserver = @Sendable (LogIndex, any Sendable) -> Void
 
 /// The applied index of a `ReplicaState`, and the entries that the state retains.
 package struct AppliedState: Sendable {

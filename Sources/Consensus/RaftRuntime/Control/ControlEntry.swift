@@ -13,6 +13,9 @@ package enum ControlEntry: Hashable, Sendable {
   case version(Int)
   /// Replaces the state with the contents of a snapshot. It has an effect only in entry 1.
   case initialState(Bytes)
+  /// Marks the point at which the members that expect this comparison capture their states. It
+  /// changes nothing.
+  case comparison(id: UInt64)
 
   package init(decoding bytes: Bytes) throws(FormatError) {
     var reader = ByteReader(bytes.span)
@@ -20,6 +23,7 @@ package enum ControlEntry: Hashable, Sendable {
     case 1: self = .retention(try RetentionCommand(decoding: bytes[1..<bytes.count]))
     case 2: self = .version(try reader.version())
     case 3: self = .initialState(bytes[1..<bytes.count])
+    case 4: self = .comparison(id: try reader.u64())
     case let type:
       throw FormatError(.unsupported, "unknown control entry \(type); upgrade this node")
     }
@@ -37,6 +41,9 @@ package enum ControlEntry: Hashable, Sendable {
     case .initialState(let state):
       writer.u8(3)
       writer.bytes(state.span)
+    case .comparison(let id):
+      writer.u8(4)
+      writer.u64(id)
     }
     return writer.finish()
   }

@@ -112,6 +112,10 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       snapshots: SnapshotCoordinator(applier, io: io, reporter: reporter, context: self),
       membership: MembershipCoordinator(options, host: host, proposals: proposals, context: self),
       retention: RetentionEnforcer(host: host, proposals: proposals, context: self),
+      comparisons: ComparisonCoordinator(
+        host: host, peers: peers, proposals: proposals, reporter: reporter, context: self),
+      digester: ReplicaDigester(
+        applier, host: host, peers: peers, subscriptions: subscriptions, pins: pins, context: self),
       archiver: archiver)
   }
 
@@ -146,6 +150,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     reporter.reportMissingEntries(of: member.node, at: now)
     member.applyScheduler.expireWaiters(waitingSince: now - options.node.raft.electionTimeoutMax)
     subscriptions.expireRequests(at: now)
+    member.digester.expireJobs(requestedBy: now - ComparisonCoordinator.silenceTimeout)
     host.execute(at: now + .seconds(1)) { [self] in runPeriodicTasks() }
   }
 
@@ -332,6 +337,15 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     step(.scrub)
   }
 
+  /// Completes `reply` with the pending result of a comparison.
+  func compareReplicas(_ reply: Reply<Reply<ReplicaComparison>>) {
+    // A node that is still joining may not know the members.
+    guard stage.isActiveMember, let member = stage.member else {
+      return reply.fail(ReplicatedLogError(stage.rejection))
+    }
+    reply.succeed(member.comparisons.compare())
+  }
+
   private func member(orFail reply: Reply<some Sendable>) -> OpenMember? {
     if let member = stage.member { return member }
     reply.fail(ReplicatedLogError(stage.rejection))
@@ -415,6 +429,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       member.isStopped = true
       member.snapshots.shutdown()
       member.scrubs.shutdown()
+      member.comparisons.shutdown()
+      member.digester.expireJobs(requestedBy: host.now)
       member.membership.shutdown()
     }
     if monitor.isStateMachineStalled { waiters.update(isLaneBlocked: true) }

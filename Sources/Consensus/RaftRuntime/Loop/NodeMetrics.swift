@@ -11,6 +11,7 @@ struct NodeMetrics {
   private let isLeader: Gauge
   private let hasLeader: Gauge
   let isReady: Gauge
+  let differingReplicas: Gauge
   private let indices: [(gauge: Gauge, value: (Status) -> LogIndex)]
   private let diskBytes: Gauge
   private let isDiskFull: Gauge
@@ -53,6 +54,8 @@ struct NodeMetrics {
     hasLeader = gauge("has_leader")
     isReady = gauge("ready")
     isReady.record(0)
+    differingReplicas = gauge("differing_replicas")
+    differingReplicas.record(0)
     indices = [
       (gauge("index", [("kind", "first")]), { $0.compacted + 1 }),
       (gauge("index", [("kind", "durable")]), { $0.durable }),

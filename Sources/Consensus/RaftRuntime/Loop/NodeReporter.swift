@@ -211,6 +211,19 @@ final class NodeReporter: @unchecked Sendable {
       ])
   }
 
+  func replicasCompared(at index: LogIndex, differing: [NodeID]) {
+    metrics.differingReplicas.record(differing.count)
+    guard !differing.isEmpty else {
+      return logger.info("replicas agree", metadata: ["index": "\(index)"])
+    }
+    logger.error(
+      "replicas differ",
+      metadata: [
+        "index": "\(index)", "nodes": "\(differing.map(String.init).joined(separator: " "))",
+        "action": "find the cause, make a correct node the leader, and \(Self.replacement)",
+      ])
+  }
+
   // MARK: Storage
 
   func diskFull(_ error: LogError) {

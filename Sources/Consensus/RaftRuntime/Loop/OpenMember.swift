@@ -26,6 +26,8 @@ final class OpenMember: @unchecked Sendable {
   let snapshots: SnapshotCoordinator
   let membership: MembershipCoordinator
   let retention: RetentionEnforcer
+  let comparisons: ComparisonCoordinator
+  let digester: ReplicaDigester
   let archiver: Archiver?
   var scrubs = ScrubRequests()
   var damage = DamageTracker()
@@ -38,13 +40,16 @@ final class OpenMember: @unchecked Sendable {
 
   init(
     _ node: consuming Node, applyScheduler: ApplyScheduler, snapshots: SnapshotCoordinator,
-    membership: MembershipCoordinator, retention: RetentionEnforcer, archiver: Archiver?
+    membership: MembershipCoordinator, retention: RetentionEnforcer,
+    comparisons: ComparisonCoordinator, digester: ReplicaDigester, archiver: Archiver?
   ) {
     stepper = Stepper(node: node)
     self.applyScheduler = applyScheduler
     self.snapshots = snapshots
     self.membership = membership
     self.retention = retention
+    self.comparisons = comparisons
+    self.digester = digester
     self.archiver = archiver
   }
 
@@ -74,6 +79,17 @@ final class OpenMember: @unchecked Sendable {
   var openingPayload: Bytes? {
     get { node.openingPayload }
     set { stepper.node.openingPayload = newValue }
+  }
+
+  /// Handles a comparison message from a member, which may be this node.
+  func receive(_ message: ComparisonMessage, from sender: NodeID) {
+    switch message {
+    case .request(let id, let index):
+      digester.answer(sender, about: id, index: index, applied: node.applied)
+    case .answer(let id, let answer): comparisons.record(answer, about: id, from: sender)
+    case .verdict(let index, let differing):
+      comparisons.recordVerdict(at: index, differing: differing)
+    }
   }
 
   /// Passes an event to the node and returns its effects.

@@ -1,3 +1,4 @@
+import LogBuffers
 import LogFormat
 import Raft
 import RaftNode
@@ -42,6 +43,7 @@ final class PeerManager: @unchecked Sendable {
 
   private var startup: NodeStartup? { context?.stage.startup }
   private var member: OpenMember? { context?.stage.member }
+  var localID: NodeID { identity.id }
 
   func attach(to context: any NodeContext) { self.context = context }
 
@@ -88,6 +90,7 @@ final class PeerManager: @unchecked Sendable {
       status.clientAddresses[peer.id] = PeerAddress("\(peer.id)=\(address)")?.address
     }
     status.clientAddresses[status.id] = clientAddress
+    status.differingReplicas = member.comparisons.verdict.differing
     return status
   }
 
@@ -100,6 +103,28 @@ final class PeerManager: @unchecked Sendable {
   /// Records that the packet being processed violates the protocol. `received` then throws the
   /// violation, and the transport closes the connection.
   func rejectCurrentPacket(_ violation: ProtocolViolation) { self.violation = violation }
+
+  /// Sends a message to a member, which may be this node. It can be lost, and never arrives before
+  /// this method returns.
+  func send(_ message: ComparisonMessage, to recipient: NodeID) {
+    if recipient == localID {
+      host.execute { [self] in member?.receive(message, from: recipient) }
+    } else {
+      _ = host.send(
+        Packet(Envelope(from: localID, to: recipient, term: 0, .comparison(message.encoded))))
+      host.flush()
+    }
+  }
+
+  /// Delivers a comparison message. Only members may start work or answer for a replica.
+  private func receive(_ contents: Bytes, from peer: PeerIdentity) throws(ProtocolViolation) {
+    guard isMember(peer) else { return }
+    do {
+      member?.receive(try ComparisonMessage(decoding: contents), from: peer.id)
+    } catch {
+      throw ProtocolViolation(.invalidComparison, "invalid comparison message: \(error)")
+    }
+  }
 
   func shutdown() {
     context = nil
@@ -221,6 +246,9 @@ extension PeerManager: PeerDelegate {
         acknowledged = min(index, member.node.lastPosition.index)
       }
       registry.recordTerm(min(envelope.term, term), acknowledging: acknowledged, from: incarnation)
+      if case .comparison(let contents) = envelope.message {
+        try receive(contents, from: PeerIdentity(id: envelope.from, incarnation: incarnation))
+      }
     }
   }
 

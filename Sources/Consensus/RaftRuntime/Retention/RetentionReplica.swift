@@ -38,6 +38,10 @@ package final class RetentionReplica: ReplicaState, @unchecked Sendable {
     { [state] in try $0.write(state.encoded) }
   }
 
+  package func digest() -> StateDigest {
+    { [state] in try $0.combine(bytes: state.encoded) }
+  }
+
   package func restore(from reader: StateReader, at index: LogIndex) throws -> LogIndex {
     var reader = reader
     state = try RetentionState(decoding: reader.readAll())

@@ -99,6 +99,18 @@ package struct IdempotencyTable: Sendable {
     return evicted + added
   }
 
+  /// Captures the keys, which decide whether later commands are applied. It omits the outputs,
+  /// because equal outputs can have different encodings.
+  func digest(followedBy state: @escaping StateDigest) -> StateDigest {
+    { [records] hasher in
+      for record in records {
+        try hasher.combine(record.index)
+        try hasher.combine(bytes: record.key)
+      }
+      try state(&hasher)
+    }
+  }
+
   package mutating func update(_ changes: [Record]) {
     for record in changes {
       let i = record.sequence - firstSequence

@@ -11,12 +11,17 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
   package var control = ControlState()
   private var keys = IdempotencyTable()
   private let codec: CommandCodec<Machine.Command, Machine.Output>
+  private let observer: OutputObserver?
   private let snapshotBytes =
     (Machine.self as? any RelocatingStateMachine.Type)?.estimator as? (Machine) -> Int
 
-  package init(_ machine: sending Machine, codec: CommandCodec<Machine.Command, Machine.Output>) {
+  package init(
+    _ machine: sending Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
+    observer: OutputObserver? = nil
+  ) {
     self.machine = machine
     self.codec = codec
+    self.observer = observer
   }
 
   package var kind: ReplicaKind { .inMemory }
@@ -33,6 +38,7 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
     }
     context.needsOutput = proposer != nil
     let output = try machine.apply(codec.command.decode(entry.payload), context: context)
+    observer?(entry.index, output)
     unsafe proposer?.succeed(unchecked: output)
   }
 
@@ -47,6 +53,7 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
       return
     }
     let output = try machine.apply(codec.command.decode(envelope.command), context: context)
+    observer?(context.index, output)
     if hasKey { keys.update(keys.changes(caching: [try? codec.output?.encode(output)])) }
     unsafe proposer?.succeed(unchecked: output)
   }
@@ -67,6 +74,8 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
       try state(&writer)
     }
   }
+
+  package func digest() throws -> StateDigest { keys.digest(followedBy: try machine.digest()) }
 
   package func restore(from reader: StateReader, at index: LogIndex) throws -> LogIndex {
     var reader = reader

@@ -36,6 +36,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private let machine: Machine
   private let codec: CommandCodec<Machine.Command, Machine.Output>
   private let executor: BlockingExecutor
+  private let observer: OutputObserver?
   private var group = UID(high: 0, low: 0)
   package var control = ControlState()
   private var keys = IdempotencyTable()
@@ -48,11 +49,12 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   package init(
     _ machine: Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
-    executor: BlockingExecutor
+    executor: BlockingExecutor, observer: OutputObserver? = nil
   ) {
     self.machine = machine
     self.codec = codec
     self.executor = executor
+    self.observer = observer
   }
 
   package var kind: ReplicaKind { .persistent }
@@ -167,6 +169,9 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       guard try loadCheckpoint()?.index == index else { throw Self.checkpointNotSaved }
     }
     let finished = exchange(&pending, with: Pending())
+    if let observer {
+      for (command, output) in zip(finished.commands, outputs) { observer(command.index, output) }
+    }
     for (waiter, offset) in finished.proposers { unsafe waiter.succeed(unchecked: outputs[offset]) }
     for (waiter, original) in finished.duplicates {
       // If the original command is in this batch, its output was not known until now.
@@ -234,6 +239,10 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       try writer.write(prefix.finish())
       try database(&writer)
     }
+  }
+
+  package func digest() throws -> StateDigest {
+    keys.digest(followedBy: try executor.run { [machine] in try await machine.digest() })
   }
 
   package func restore(from reader: StateReader, at index: LogIndex) throws -> LogIndex {

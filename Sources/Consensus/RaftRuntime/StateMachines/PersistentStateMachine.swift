@@ -62,6 +62,16 @@ public protocol PersistentStateMachine<Command, Output>: StateMachineProtocol, S
   /// - Throws: Any error, to halt this node.
   func restore(from reader: inout StateReader) async throws
 
+  /// Captures the database for `ClusterNode.verifyReplicas()`. The default throws.
+  ///
+  /// No commands are applied during this call, so only begin a read transaction here. Leave out the
+  /// checkpoint rows, which can differ between equal replicas.
+  ///
+  /// - Returns: A closure that feeds the rows as of this call to a hasher, in a defined order. The
+  ///   node may discard it without calling it.
+  /// - Throws: Any error, to give no answer in this comparison. The node keeps running.
+  func digest() async throws -> StateDigest
+
   /// Returns the index of the oldest command that the log must keep. The default, `nil`, keeps
   /// none.
   ///
@@ -72,4 +82,7 @@ public protocol PersistentStateMachine<Command, Output>: StateMachineProtocol, S
 extension PersistentStateMachine {
   /// Returns `nil`, so the log is compacted after each snapshot.
   public func firstRetainedIndex() async throws -> LogIndex? { nil }
+
+  /// Always throws, because the files of equal databases can differ.
+  public func digest() async throws -> StateDigest { throw ReplicatedLogError.noDigest }
 }

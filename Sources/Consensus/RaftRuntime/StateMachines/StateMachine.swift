@@ -88,6 +88,15 @@ public protocol StateMachine<Command, Output>: StateMachineProtocol {
   /// - Throws: Any error, to halt this node.
   mutating func restore(from reader: inout StateReader) throws
 
+  /// Captures the current state for `ClusterNode.verifyReplicas()`. The default throws.
+  ///
+  /// No commands are applied during this call, so make only a cheap copy, as in `snapshot()`.
+  ///
+  /// - Returns: A closure that feeds the captured state to a hasher while later commands are
+  ///   applied. The node may discard it without calling it.
+  /// - Throws: Any error, to give no answer in this comparison. The node keeps running.
+  func digest() throws -> StateDigest
+
   /// The index of the oldest command that the log must keep. The default, `nil`, keeps none.
   ///
   /// Every replica keeps the commands from this index onward, so the state can refer to them by
@@ -100,6 +109,9 @@ public protocol StateMachine<Command, Output>: StateMachineProtocol {
 extension StateMachine {
   /// Always `nil`, so the log is compacted after each snapshot.
   public var firstRetainedIndex: LogIndex? { nil }
+
+  /// Always throws, because no encoding is known to be the same for all equal states.
+  public func digest() throws -> StateDigest { throw ReplicatedLogError.noDigest }
 }
 
 extension StateMachine where Self: Codable & Sendable {

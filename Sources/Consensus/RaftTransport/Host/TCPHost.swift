@@ -160,6 +160,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     // Drain the event loop first, because its remaining tasks may submit work to the lanes.
     if let shared { await shared.close() } else { try? await loop.submit {}.get() }
     for lane in HostLane.essential { await workers[lane]!.shutdown() }
+    // A digest may be reading a database that the application closes next.
+    await optionalWorkers.withLock { $0.removeValue(forKey: .digest) }?.shutdown()
     // Do not wait for the store, which may never respond, or for a read without a client.
     optionalWorkers.withLock { for worker in $0.values { worker.stop() } }
     try? await group?.shutdownGracefully()

@@ -14,6 +14,7 @@ enum RaftCommand {
   case transfer(NodeID)
   case snapshot
   case scrub
+  case verify
   case add(PeerAddress, isLearner: Bool)
   case replace(NodeID, PeerAddress)
   case promote(NodeID)
@@ -21,12 +22,12 @@ enum RaftCommand {
 
   private static let usage =
     "RAFT SESSION [session number command ...] | STATUS | MEMBERS | LEADER | TRANSFER id "
-    + "| SNAPSHOT | SCRUB | ADD id host:port [LEARNER] | REPLACE old new host:port | PROMOTE id "
-    + "| REMOVE id"
+    + "| SNAPSHOT | SCRUB | VERIFY | ADD id host:port [LEARNER] | REPLACE old new host:port "
+    + "| PROMOTE id | REMOVE id"
   /// The number of arguments that each subcommand accepts.
   private static let arities = [
     "status": 0...0, "members": 0...0, "leader": 0...0, "snapshot": 0...0, "scrub": 0...0,
-    "transfer": 1...1,
+    "verify": 0...0, "transfer": 1...1,
     "add": 2...3, "replace": 3...3, "promote": 1...1, "remove": 1...1,
   ]
 
@@ -42,6 +43,7 @@ enum RaftCommand {
     case "leader": self = .leader
     case "snapshot": self = .snapshot
     case "scrub": self = .scrub
+    case "verify": self = .verify
     case "transfer": self = .transfer(try arguments.nextNodeID())
     case "promote": self = .promote(try arguments.nextNodeID())
     case "remove": self = .remove(try arguments.nextNodeID())
@@ -59,6 +61,7 @@ enum RaftCommand {
       switch self {
       case .snapshot: return .integer(Int64(try await log.takeSnapshot()))
       case .scrub: return try await log.scrub().reply
+      case .verify: return try await log.verifyReplicas().reply
       case .transfer(let id):
         try await log.transferLeadership(to: id)
       case .add(let node, isLearner: false): try await log.add(node.id, at: node.address)
@@ -125,6 +128,14 @@ extension ScrubReport {
           + "; if no member has an intact copy, see `raftlog recover-quorum`")
     }
     return .array([.integer(Int64(segmentCount)), .integer(Int64(repairedFileCount))])
+  }
+}
+
+extension ReplicaComparison {
+  /// The reply to `RAFT VERIFY`, which is an error unless all members agree.
+  fileprivate var reply: Reply {
+    if isConsistent { return .simple(description) }
+    return .error("\(differing.isEmpty ? "INCOMPLETE" : "DIVERGED") \(self)")
   }
 }
 

@@ -58,6 +58,9 @@ package struct StatusFields: Sendable {
     add("memory_full", yes: isMemoryFull)
     add("disk_full", yes: storage.isDiskFull)
     add("unrepaired", storage.unrepairedFileCount)
+    if !status.differingReplicas.isEmpty {
+      add("differing", status.differingReplicas.map(String.init).joined(separator: ","))
+    }
     for (i, file) in storage.damagedFiles.enumerated() {
       add(
         "damage\(i)",

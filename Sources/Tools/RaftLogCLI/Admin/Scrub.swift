@@ -7,16 +7,19 @@ import RaftLogToolSupport
 /// The `raftlog scrub` command.
 struct Scrub: RaftlogCommand {
   static let configuration = CommandConfiguration(
-    abstract: "Verifies the logs of running nodes and repairs corruption.",
+    abstract: "Repairs the logs of running nodes, and compares their replicas.",
     discussion: """
       Each node in turn reads its log and snapshots from disk, and repairs corrupt entries \
       from its peers. Nodes also scrub in the background, by default once a day.
 
+      The first node then compares the data of all members, including those that are not in --at.
+
       Exit status:
-        0  no corruption was found, or all of it was repaired
-        2  a node could not repair its log, or replied with another error
-        5  a node is unreachable or denied access; the remaining nodes were not
-           scrubbed
+        0  no corruption remains, and all members have the same data
+        2  a node could not repair its log or replied with another error, or the
+           replicas differ
+        5  a node is unreachable or denied access, and the remaining nodes were not
+           scrubbed; or not all members could be compared
       """)
 
   @OptionGroup var connection: ConnectionOptions
@@ -26,13 +29,7 @@ struct Scrub: RaftlogCommand {
     var allIntact = true
     for node in client.nodes {
       let name = node.address
-      let reply = try blocking { () async throws(ClientError) in
-        do throws(ClientError) {
-          return try await client.send(["RAFT", "SCRUB"], to: node, timeout: nil)
-        } catch {
-          throw client.addingTLSHint(to: error)
-        }
-      }
+      let reply = try send("SCRUB", to: node, with: client)
       guard case .array(let counts) = reply, counts.count == 2,
         case .integer(let segments) = counts[0], case .integer(let repaired) = counts[1]
       else {
@@ -47,7 +44,31 @@ struct Scrub: RaftlogCommand {
       try StandardOutput.line(
         "\(name)  \(TextFormat.count(Int(segments), "segment", "segments")): \(summary)")
     }
-    return allIntact ? .clean : .corrupt
+    let comparison = try compareReplicas(with: client)
+    return allIntact ? comparison : .corrupt
+  }
+
+  private func compareReplicas(with client: AdminClient) throws -> ExitStatus {
+    let reply = try send("VERIFY", to: client.nodes[0], with: client)
+    if case .simple(let summary) = reply {
+      try StandardOutput.line(summary)
+      return .clean
+    }
+    let message = reply.errorMessage ?? AdminClient.unexpectedReply
+    try StandardOutput.line("the comparison of the replicas failed: \(message)")
+    return message.hasPrefix("DIVERGED") ? .corrupt : .ioError
+  }
+
+  private func send(_ subcommand: String, to node: PeerAddress, with client: AdminClient) throws
+    -> Reply
+  {
+    try blocking { () async throws(ClientError) in
+      do throws(ClientError) {
+        return try await client.send(["RAFT", subcommand], to: node, timeout: nil)
+      } catch {
+        throw client.addingTLSHint(to: error)
+      }
+    }
   }
 }
 

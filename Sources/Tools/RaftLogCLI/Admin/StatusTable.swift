@@ -10,9 +10,17 @@ struct StatusTable {
   var exitStatus: ExitStatus {
     let damagedFiles = nodes.flatMap { $0.fields?.damagedFiles ?? [] }
     if damagedFiles.contains(where: { $0["state"] == "unrepairable" }) { return .corrupt }
+    if !differences.isEmpty { return .corrupt }
     let ready = nodes.filter { $0["ready"] == "yes" }
     guard ready.contains(where: \.isLeader) else { return .ioError }
     return ready.count == nodes.count ? .clean : .recoverable
+  }
+
+  /// Describes each distinct difference between replicas that the nodes report.
+  private var differences: [String] {
+    Set(nodes.compactMap { $0["differing"] }).sorted().map {
+      "replicas differ (nodes: \($0)); replace them, and run `raftlog scrub` again"
+    }
   }
 
   private struct Column {
@@ -51,7 +59,7 @@ struct StatusTable {
       }
     }
     let notes =
-      (nodes.flatMap(Self.problems) + nodes.flatMap(Self.archiveNotes))
+      (differences + nodes.flatMap(Self.problems) + nodes.flatMap(Self.archiveNotes))
       .flatMap { TextFormat.wrapped($0, width: terminal.width) }
       + nodes.flatMap(Self.damagedFiles)
     return notes.isEmpty ? lines : lines + [""] + notes

@@ -200,6 +200,7 @@ extension Message {
     case .proposeReply(let reply): "request \(reply.id.rawValue) \(reply.outcome.transcriptText)"
     case .repair(let request): "repair request \(request.first)-\(request.last)"
     case .repairReply(let reply): "repair reply \(reply.first)"
+    case .comparison: "comparison"
     }
   }
 }
