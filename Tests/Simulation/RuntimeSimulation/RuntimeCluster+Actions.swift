@@ -39,7 +39,7 @@ extension RuntimeCluster {
       for peer in peers where random.oneIn(2) { host.resetConnections(to: nodes.host(of: peer)) }
     case .disconnectClients: workload.disconnectClients(of: node)
     case .stallLane:
-      host.stall(random.pick(HostLane.essential + [.writer, .stateMachine]), until: end)
+      host.stall(random.pick(HostLane.essential + [.writer, .stateMachine, .digest]), until: end)
     case .fillDisk:
       let disk = nodes[diskOf: node]
       disk.capacity = disk.usedBytes + random.pick([0, 20_000])

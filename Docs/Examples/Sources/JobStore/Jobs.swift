@@ -88,7 +88,16 @@ public struct Jobs: PersistentStateMachine {
       try frozen.read { db in
         let rows = try Row.fetchCursor(db, sql: "SELECT * FROM job ORDER BY id")
         while let row = try rows.next() {
-          for (_, value) in row { try hasher.combine(value.description) }
+          for value in row.databaseValues {
+            try hasher.combine(value.isNull)
+            switch value.storage {
+            case .null: break
+            case .int64(let number): try hasher.combine(number)
+            case .double(let number): try hasher.combine(number)
+            case .string(let text): try hasher.combine(text)
+            case .blob(let data): try hasher.combine(bytes: data)
+            }
+          }
         }
       }
     }

@@ -72,7 +72,7 @@ final class SimulationTests: Sendable {
     }
     #expect(Set(tasks).count == tasks.count)
     #expect(!tasks.isEmpty)
-    #expect(try await cluster.run { try await cluster[1].verifyReplicas() }.differing.isEmpty)
+    #expect(try await cluster.run { try await cluster[1].verifyReplicas() }.isConsistent)
   }
 
   @Test func consumerResumesOnAnotherNode() async throws {
