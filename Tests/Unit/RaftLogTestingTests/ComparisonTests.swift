@@ -18,6 +18,8 @@ import Testing
     /// The number of calls of `digest()`, and of the closures that it returned.
     let calls = Mutex((captures: 0, hashes: 0))
 
+    func hasData() -> Bool { contents.withLock { !$0.rows.isEmpty } }
+
     func lastCheckpoint() -> Checkpoint? {
       Checkpoint(rows: contents.withLock { $0.checkpoint.map { .init(id: $0, value: $1) } })
     }
@@ -98,13 +100,13 @@ import Testing
   /// The slow member applies the entry in one batch with the commands before and after it.
   @Test func stateIsCapturedExactlyAtTheEntry() async throws {
     let cluster = try makeCluster()
-    let leader = cluster[try cluster.leader()]
+    let leader = try cluster.leader()
     cluster.stall(.stateMachine, of: try cluster.follower(), for: .seconds(2))
-    cluster.start { for row in 0..<200 { try await leader.perform(row) } }
+    cluster.start { for row in 0..<200 { try await cluster[leader].perform(row) } }
     cluster.advance(by: .milliseconds(20))
-    let result = try await cluster.verify(on: cluster.leader())
+    let result = try await cluster.verify(on: leader)
     #expect(result.agreeing == [1, 2, 3])
-    #expect(try await cluster.status(of: cluster.leader()).commit > result.index + 10)
+    #expect(try await cluster.status(of: leader).commit > result.index + 10)
   }
 
   @Test func slowDigestDelaysNoWriteAndIsAwaited() async throws {

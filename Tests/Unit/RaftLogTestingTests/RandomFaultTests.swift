@@ -75,10 +75,14 @@ import Testing
   }
 
   /// The state is the same on all nodes, and so is a set in the output, whatever its order.
-  struct Echo: StateMachine, Codable {
+  struct Echo: StateMachine {
     struct Output: Codable { let items: Set<Int>, node: NodeID }
 
-    var id: NodeID
+    /// Local to the node, because snapshots omit it.
+    let id: NodeID
+
+    func snapshot() -> StateCapture { { _ in } }
+    func restore(from reader: inout StateReader) {}
 
     func apply(_ count: Int, context: CommandContext) -> Output {
       Output(items: Set(0..<count), node: id)
