@@ -51,7 +51,8 @@ struct VoteFileTests {
 
   @Test func clusterNameRoundTrips() throws {
     var vote = file(HardState(term: 7, vote: 3))
-    vote.clusterName = try #require(ClusterName(String(repeating: "n", count: 255)))
+    let name = try #require(ClusterName(String(repeating: "n", count: 255)))
+    vote.clusterName = name
     #expect(try decode(vote.encoded()) == vote)
     // A name of one byte, which is a line feed or is not UTF-8.
     for bytes: UInt16 in [0x0A01, 0xFF01] {
