@@ -29,7 +29,8 @@ struct Registers: StateMachine, Codable, Sendable {
   }
 
   func digest() -> StateDigest {
-    { [values] hasher in
+    { [values, origin] hasher in
+      try hasher.combine(origin)
       try hasher.combine(unordered: values) { hasher, register in
         try hasher.combine(register.key)
         try hasher.combine(register.value)

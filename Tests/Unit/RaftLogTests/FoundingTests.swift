@@ -183,6 +183,40 @@ import Testing
     #expect(try cluster.perform(1) == 1002)
   }
 
+  @Test func digestIdentifiesAnAdoptedDatabaseWhoseSnapshotsVary() throws {
+    final class Padded: PersistentStateMachine {
+      let base: Database
+      private let padding = Atomic(0)
+
+      init(_ base: Database) { self.base = base }
+
+      func lastCheckpoint() -> Checkpoint? { base.lastCheckpoint() }
+      func hasData() -> Bool { base.hasData() }
+      func apply(_ batch: CommandBatch<Int, Int>) async throws -> [Int] {
+        try await base.apply(batch)
+      }
+      func digest() -> StateDigest { { [sum = base.sum] in try $0.combine(sum) } }
+      func restore(from reader: inout StateReader) throws { try base.restore(from: &reader) }
+
+      func snapshot() throws -> StateCapture {
+        let (json, count) = (try base.snapshot(), padding.add(1, ordering: .relaxed).newValue)
+        return { writer in
+          try writer.write(String(repeating: " ", count: count).utf8)
+          try json(&writer)
+        }
+      }
+    }
+    let padded = Padded(database())
+    let cluster = try TestCluster(nodes: 1) {
+      ReplicatedStateMachine(padded, codec: .json, configuration: $0)
+    }
+    try cluster.perform(1)
+    cluster.cutPower(of: 1)
+    padded.base.committed.withLock { $0 = Self.existing }
+    try cluster.restart(1)
+    #expect(try cluster.perform(1) == 1002)
+  }
+
   @Test func dataNextToAnExistingLogIsRefusedUntouched() throws {
     let founder = Database()
     let cluster = try makeCluster(founder)

@@ -86,17 +86,19 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     try executor.run { [machine] in try await machine.hasData() }
   }
 
-  /// The size and checksum of a snapshot of the database, which is streamed and not stored.
+  /// Hashes the database in constant memory.
   private func fingerprint() throws -> UInt64 {
-    let capture = try executor.run { [machine] in try await machine.snapshot() }
-    var (count, checksum): (UInt64, UInt32) = (0, 0)
-    var writer = StateWriter { block in
-      count += UInt64(block.count)
-      checksum = CRC32C.extend(checksum, with: block.span)
+    var hasher = StateHasher()
+    do {
+      try executor.run { [machine] in try await machine.digest() }(&hasher)
+    } catch {
+      // A digest is optional, and may need a later schema. The bytes of a snapshot can make equal
+      // databases look different, which only causes a refusal.
+      var writer = StateWriter { try hasher.combine(bytes: $0) }
+      try executor.run { [machine] in try await machine.snapshot() }(&writer)
+      try writer.flush()
     }
-    try capture(&writer)
-    try writer.flush()
-    return count << 32 | UInt64(checksum)
+    return hasher.value
   }
 
   package func open(group: UID, incarnation: UID, snapshot: () throws -> OpenedSnapshot?)
