@@ -22,8 +22,11 @@ public struct CommandCodec<Command, Output>: Sendable {
 }
 
 extension CommandCodec where Command: Codable & Sendable, Output: Codable & Sendable {
-  /// Stores commands and outputs as JSON.
-  public static var json: Self { Self(command: .json(Command.self), output: .json(Output.self)) }
+  /// Stores commands and outputs as JSON. A node halts at a command with a field that it does not
+  /// know. It accepts such a field in a cached output, which does not affect the state.
+  public static var json: Self {
+    Self(command: .json(Command.self), output: .json(Output.self, ignoringUnknownFields: true))
+  }
 }
 
 extension CommandCodec where Command: Codable & Sendable, Output == Void {

@@ -123,9 +123,12 @@ extension StateMachine where Self: Codable & Sendable {
     return { [self] in try $0.write(json ?? codec.encode(self)) }
   }
 
-  /// Decodes the state from JSON.
+  /// Decodes the state from JSON. A missing or unknown field is an error, except for the extra
+  /// fields of a newer program, which cannot affect the state before its version is active.
   public mutating func restore(from reader: inout StateReader) throws {
-    self = try LogCodec.json(Self.self).decode(reader.readAll())
+    let isAhead =
+      reader.version <= Self.supportedVersion && Self.supportedVersion < reader.writerVersion
+    self = try LogCodec.json(Self.self, ignoringUnknownFields: isAhead).decode(reader.readAll())
   }
 }
 

@@ -49,12 +49,28 @@ extension LogCodec<Bytes> {
 
 extension LogCodec where Value: Codable & SendableMetatype {
   /// Stores values of a `Codable` type as JSON with sorted keys.
-  public static func json(_ type: Value.Type) -> Self {
-    Self(
-      encode: { value in
-        let encoder = JSONEncoder()
-        encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes]
-        return Bytes(try encoder.encode(value))
-      }, decodeInPlace: { try JSONDecoder().decode(type, from: Data($0)) })
+  ///
+  /// Decoding throws a `DecodingError` that names the field if a required field is missing, or if
+  /// the JSON has a field, at any depth, that the type neither reads nor writes. An older program
+  /// therefore stops instead of building its state from part of a value.
+  ///
+  /// - Parameters:
+  ///   - type: The type of the values.
+  ///   - ignoringUnknownFields: Pass `true` for a consumer that needs only some of the fields.
+  ///     Never do so for the commands of a state machine, whose replicas could then differ.
+  public static func json(_ type: Value.Type, ignoringUnknownFields: Bool = false) -> Self {
+    let encode = { @Sendable (value: Value) in
+      let encoder = JSONEncoder()
+      encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes]
+      return Bytes(try encoder.encode(value))
+    }
+    return Self(
+      encode: encode,
+      decodeInPlace: { payload in
+        let document = try JSONDocument(payload.array)
+        let value = try document.decode(type)
+        if !ignoringUnknownFields { try document.requireKnownFields { try encode(value).array } }
+        return value
+      })
   }
 }

@@ -23,7 +23,7 @@ public struct StateReader {
   /// standalone log.
   public package(set) var version = 1
   /// The supported version of the program that wrote the snapshot. It is at least `version`.
-  package var writerVersion = 1
+  public package(set) var writerVersion = 1
 
   /// Creates a reader for a state in memory, such as the result of `StateWriter.bytes(of:)`.
   ///

@@ -1,0 +1,85 @@
+import LogStorage
+import RaftLogTesting
+import TestSupport
+import Testing
+
+/// Runs one program on the data of another whose `Codable` types differ.
+@Suite struct JSONEvolutionTests {
+  private struct Shelf: StateMachine, Codable {
+    struct Command: Codable { var count: Int }
+    var count = 0
+    mutating func apply(_ command: Command, context: CommandContext) { count += command.count }
+  }
+
+  /// Adds optional fields, but forgets to declare a version.
+  private struct UndeclaredShelf: StateMachine, Codable {
+    struct Command: Codable {
+      var count: Int
+      var label: String?
+    }
+    var count = 0
+    var label: String?
+    mutating func apply(_ command: Command, context: CommandContext) {
+      count += command.count
+      label = command.label ?? label
+    }
+  }
+
+  private struct ShelfWithDefault: StateMachine, Codable {
+    var count = 0
+    var deliveries = 0
+    mutating func apply(_ command: Shelf.Command, context: CommandContext) {
+      count += command.count
+      deliveries += 1
+    }
+  }
+
+  private let directory = TemporaryDirectory()
+
+  /// Runs a node that performs a command, and returns the state afterward.
+  @discardableResult
+  private func run<Machine: StateMachine & Codable & Sendable>(
+    _ machine: Machine, _ command: Machine.Command, takesSnapshot: Bool = false
+  ) async throws -> Machine where Machine.Command: Codable, Machine.Output == Void {
+    let node = ReplicatedStateMachine(
+      machine, codec: .json, configuration: .forTests(directory.path))
+    return try await node.withRunning {
+      try await node.perform(command)
+      if takesSnapshot { try await node.takeSnapshot() }
+      return try await node.read { $0 }
+    }
+  }
+
+  @Test(arguments: [false, true]) func olderProgramHaltsAtAnUnknownField(inSnapshot: Bool)
+    async throws
+  {
+    try await run(Shelf(), .init(count: 1))
+    try await run(UndeclaredShelf(), .init(count: 2), takesSnapshot: inSnapshot)
+    #expect(try await run(Shelf(), .init(count: 3)).count == 6)
+
+    try await run(UndeclaredShelf(), .init(count: 4, label: "a"), takesSnapshot: inSnapshot)
+    let error = await #expect(throws: NodeError.self) { try await run(Shelf(), .init(count: 0)) }
+    #expect(error?.message.contains("does not know the field `label`") == true)
+    let shelf = try await run(UndeclaredShelf(), .init(count: 5))
+    #expect(shelf.count == 15 && shelf.label == "a")
+  }
+
+  @Test(arguments: [true]) func addedPropertyIsNamed(takesSnapshot: Bool) async throws {
+    try await run(Shelf(), .init(count: 1), takesSnapshot: takesSnapshot)
+    let error = await #expect(throws: NodeError.self) {
+      try await run(ShelfWithDefault(), .init(count: 0))
+    }
+    let message = try #require(error?.message)
+    #expect(message.contains("`deliveries`") && message.contains("optional"))
+    #expect(try await run(Shelf(), .init(count: 2)).count == 3)
+  }
+
+  @Test(arguments: [(1, 1, false), (1, 2, true), (2, 2, false)])
+  func snapshotOfANewerProgramMayHaveExtraFields(active: Int, writer: Int, isAccepted: Bool) {
+    var reader = StateReader(Bytes(#"{"count":3,"label":"a"}"#), version: active)
+    reader.writerVersion = writer
+    var shelf = Shelf()
+    try? shelf.restore(from: &reader)
+    #expect(shelf.count == (isAccepted ? 3 : 0))
+  }
+}
