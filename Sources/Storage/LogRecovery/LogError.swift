@@ -30,8 +30,8 @@ public struct LogError: Error, Sendable {
     /// The request needs more disk space than `EngineOptions.bytesMax` allows. Trim the log to
     /// free space.
     public static let quotaExceeded = Code(description: "quotaExceeded")
-    /// A write or sync failed, or a required file became inaccessible. The log rejects all further
-    /// changes.
+    /// A write or sync failed, or a required file was deleted or became inaccessible. The log
+    /// rejects all further changes.
     ///
     /// The log never retries a failed sync, because the kernel may have discarded the data.
     /// Acknowledged entries remain readable. Close the log, fix the cause, and reopen it. Requests
@@ -42,7 +42,8 @@ public struct LogError: Error, Sendable {
     /// The requested entry was trimmed, or a snapshot covers the entry to truncate. See
     /// `LogError.firstIndex`.
     public static let trimmed = Code(description: "trimmed")
-    /// An index or term is outside the valid range, or an append contains no entries.
+    /// An index or term is outside the valid range, such as a read position beyond the end of the
+    /// log, or an append contains no entries.
     public static let outOfRange = Code(description: "outOfRange")
     /// The appended entries would not start at the index that the caller expects.
     public static let unexpectedIndex = Code(description: "unexpectedIndex")
@@ -85,10 +86,11 @@ public struct LogError: Error, Sendable {
     let findings: [Finding]
     let index: LogIndex?
     let underlyingError: (any Error)?
+    let mayHaveTakenEffect: Bool
 
     init(
       _ code: Code, _ message: String, _ storageError: StorageError?, _ findings: [Finding],
-      index: LogIndex? = nil, underlyingError: (any Error)? = nil
+      index: LogIndex? = nil, underlyingError: (any Error)? = nil, mayHaveTakenEffect: Bool = false
     ) {
       self.code = code
       self.message = message
@@ -96,10 +98,11 @@ public struct LogError: Error, Sendable {
       self.findings = findings
       self.index = index
       self.underlyingError = underlyingError
+      self.mayHaveTakenEffect = mayHaveTakenEffect
     }
   }
 
-  private let content: Content
+  private var content: Content
 
   /// The category of the error.
   public var code: Code { content.code }
@@ -117,6 +120,19 @@ public struct LogError: Error, Sendable {
   public var index: LogIndex? { code == .codec ? content.index : nil }
   /// For `codec`, the error that the application's code threw.
   public var underlyingError: (any Error)? { content.underlyingError }
+  /// Whether all or part of a change may be in the log despite the error, or may still reach it.
+  ///
+  /// If this is `false`, the change had no effect, and repeating it cannot duplicate an entry.
+  public var mayHaveTakenEffect: Bool { content.mayHaveTakenEffect }
+
+  /// This error with `mayHaveTakenEffect` set.
+  package var withUnknownOutcome: LogError {
+    var error = self
+    error.content = Content(
+      code, message, storageError, findings, index: content.index,
+      underlyingError: underlyingError, mayHaveTakenEffect: true)
+    return error
+  }
 
   /// Creates an error from a code, a human-readable message and optional details.
   public init(

@@ -36,8 +36,8 @@ public struct LogStatus: Sendable {
 /// }
 /// ```
 ///
-/// Entries have consecutive indices, starting at 1. Each entry also has a Raft term, which
-/// applications that do not implement Raft can ignore.
+/// Entries have consecutive indices, starting at 1 unless you call `start(at:)`. Each entry also
+/// has a Raft term, which applications that do not implement Raft can ignore.
 ///
 /// ## Durability
 ///
@@ -58,14 +58,15 @@ public struct LogStatus: Sendable {
 /// Methods throw `LogError`. In addition to the codes that each method lists, a method that
 /// modifies the log or waits for it can fail with:
 ///
-/// - `poisoned` after a failed write or sync. All pending and later changes fail too.
+/// - `poisoned` after a failed write or sync, or within a second after the log's directory is
+///   deleted. All pending and later changes fail too.
 /// - `closed` after a call to `close()`.
 /// - `cancelled` if the task is cancelled while waiting. The request may still take effect. An
 ///   append from a task that is already cancelled appends nothing.
 ///
 /// Appends and truncations can also fail with `diskFull`, with `quotaExceeded`, or with `storage`
 /// if a new segment cannot be created. These errors fail all queued appends and truncations, but
-/// the log remains usable.
+/// the log remains usable. Check `LogError.mayHaveTakenEffect` before you repeat a change.
 public final class SegmentedLog: Sendable {
   let driver: LogDriver
   let snapshots: StandaloneSnapshots
@@ -214,8 +215,9 @@ public final class SegmentedLog: Sendable {
 
   /// Completes pending requests and snapshots, syncs the log, and records a clean shutdown.
   ///
-  /// The log releases its directory lock even if this method throws. Calling it again is harmless,
-  /// and cancelling the task does not interrupt it.
+  /// The log releases its directory lock and all file descriptors even if this method throws.
+  /// Calling it again is harmless, and cancelling the task does not interrupt it. Entries remain
+  /// readable, so that a reader can finish.
   ///
   /// A log that is deallocated without being closed abandons its queued requests. The next open
   /// then recovers it as if the process had crashed.
@@ -269,7 +271,7 @@ public final class SegmentedLog: Sendable {
     contentsOf payloads: [Bytes], kind: EntryKind = .data, term: Term? = nil
   ) async throws(LogError) -> ClosedRange<LogIndex> {
     let receipt = try await enqueue(payloads, kind: kind, term: term)
-    try await wait(for: .completed(receipt.ticket))
+    try await wait(for: .completed(receipt.ticket), from: receipt.firstTicket)
     return receipt.indices
   }
 
@@ -355,7 +357,7 @@ public final class SegmentedLog: Sendable {
   /// - Parameter receipt: A receipt that this instance returned.
   /// - Throws: The `LogError` that caused the append to fail.
   public func wait(for receipt: AppendReceipt) async throws(LogError) {
-    try await wait(for: .completed(receipt.ticket))
+    try await wait(for: .completed(receipt.ticket), from: receipt.firstTicket)
   }
 
   /// Waits until queued entries are synced to disk, regardless of the sync mode.
@@ -366,7 +368,7 @@ public final class SegmentedLog: Sendable {
   /// - Parameter receipt: A receipt that this instance returned.
   /// - Throws: The `LogError` that caused the append or the sync to fail.
   public func waitUntilDurable(_ receipt: AppendReceipt) async throws(LogError) {
-    try await wait(for: .durable(receipt.ticket))
+    try await wait(for: .durable(receipt.ticket), from: receipt.firstTicket)
   }
 
   /// Queues entries for appending, unless the write queue is full.
@@ -433,7 +435,8 @@ public final class SegmentedLog: Sendable {
       try snapshots.validateTruncation(after: index)
       return try engine.replace(after: index, with: payloads, kind: kind, term: term)
     }
-    try await wait(for: .completed(receipt.ticket))
+    // The truncation has the ticket before those of the entries.
+    try await wait(for: .completed(receipt.ticket), from: receipt.firstTicket - 1)
     return receipt.indices
   }
 
@@ -453,6 +456,30 @@ public final class SegmentedLog: Sendable {
     try await perform { engine throws(LogError) in
       try snapshots.validateTrim(through: last)
       return try engine.compact(through: last)
+    }
+  }
+
+  /// Makes a new or empty log continue at an index, as if all earlier entries had been trimmed.
+  ///
+  /// The change is atomic, and durable when this method returns. Appends fail with
+  /// `unexpectedIndex` until then.
+  ///
+  /// - Parameter index: The index of the next entry.
+  /// - Throws: `LogError` with `outOfRange` if the log has entries, if `index` is less than
+  ///   `firstIndex`, or if the log has a snapshot, whose replay would miss the skipped indices.
+  public func start(at index: LogIndex) async throws(LogError) {
+    try await perform { engine throws(LogError) in
+      try engine.requireAppendable()
+      let (first, last) = (engine.firstIndex, max(engine.lastIndex, engine.writtenIndex))
+      guard first > last, index >= first else {
+        throw LogError(
+          .outOfRange,
+          "cannot start the log at index \(index): it has \(last + 1 - first) entries and ends at "
+            + "\(last); trim all entries, and choose an index after the end")
+      }
+      guard index > first else { return nil }
+      try snapshots.validateTrim(through: index - 1)
+      return try engine.reset(after: index - 1, term: engine.lastTerm)
     }
   }
 
@@ -478,7 +505,7 @@ public final class SegmentedLog: Sendable {
     _ request: (inout LogEngine) throws(LogError) -> Ticket?
   ) async throws(LogError) {
     guard let ticket = try driver.request(request) else { return }
-    try await wait(for: .completed(ticket))
+    try await wait(for: .completed(ticket), from: ticket)
   }
 
   // MARK: State
@@ -541,15 +568,28 @@ public final class SegmentedLog: Sendable {
   ///   - index: The index of the first entry.
   ///   - bytesMax: The maximum total payload size in bytes. The default is 1 MiB. The first entry
   ///     is returned even if it is larger.
-  /// - Returns: The entries, or none if `index` is past the end of the log.
-  /// - Throws: `LogError` with `trimmed`, `corrupt` or `storage`, like `read(_:)`.
+  /// - Returns: The entries, or none if the entry at `index` has not been written yet.
+  /// - Throws: `LogError` with `outOfRange` if `index` is greater than `appendedIndex + 1`, or with
+  ///   `trimmed`, `corrupt` or `storage`, like `read(_:)`.
   public func read(from index: LogIndex, bytesMax: Int = 1 << 20) throws(LogError) -> [Entry] {
+    try requireReadPosition(index)
     do throws(LogError) {
       return try read(max(index, 1)...LogIndex.max, bytesMax: max(bytesMax, 0)).map(Self.detach)
     } catch {
       guard error.code == .outOfRange else { throw error }
       return []
     }
+  }
+
+  /// Throws if a read would start beyond the index that the next append gets.
+  func requireReadPosition(_ index: LogIndex) throws(LogError) {
+    let last = driver.state.withLock { max($0.engine.lastIndex, $0.engine.writtenIndex) }
+    guard index > last + 1 else { return }
+    throw LogError(
+      .outOfRange,
+      "cannot read from index \(index): \(driver.path) ends at \(last); the position belongs to "
+        + "another log, or this log has lost entries; rebuild the reader's state, or restore the log"
+    )
   }
 
   /// Reads at least one entry from the start of `range`. The payloads share the read buffer.
@@ -581,7 +621,9 @@ public final class SegmentedLog: Sendable {
 
   // MARK: Waiting
 
-  private func wait(for condition: WaitCondition) async throws(LogError) {
+  /// Waits for a condition. If it concerns a request, `ticket` is the request's first ticket.
+  private func wait(for condition: WaitCondition, from ticket: Ticket? = nil) async throws(LogError)
+  {
     let registration = Mutex<WaiterTable.Registration?>(nil)
     let result = await withTaskCancellationHandler {
       await withCheckedContinuation {
@@ -595,6 +637,7 @@ public final class SegmentedLog: Sendable {
     } onCancel: {
       if let registered = registration.withLock({ $0 }) { driver.cancel(registered) }
     }
-    try result.get()
+    guard case .failure(let error) = result else { return }
+    throw ticket.map { driver.failure(error, ofRequestFrom: $0) } ?? error
   }
 }

@@ -43,6 +43,11 @@ public struct TypedLog<Value: Sendable>: Sendable {
     }
   }
 
+  /// Reads one entry. It never suspends, but may block on disk I/O. See `SegmentedLog.read(_:)`.
+  public func read(_ index: LogIndex) throws(LogError) -> LogEntry<Value> {
+    try LogEntry(base.read(index...index, bytesMax: .max)[0], codec: codec)
+  }
+
   /// Returns the entries that exist when the iteration begins.
   public func entries(from position: ReadPosition = .earliest) -> LogEntries<Value> {
     LogEntries(log: base, codec: codec, start: position, follows: false)

@@ -60,7 +60,13 @@ struct Read: RaftlogCommand {
       throw CommandFailure(
         max(status, Self.exitStatus(scan.findings)), prefix + error.message + advice)
     }
-    return Self.exitStatus(scan.findings)
+    let status = Self.exitStatus(scan.findings)
+    // Damage takes precedence, because it may be the reason that the log is too short.
+    if let from = range.from, from > view.lastIndex + 1, !follow, status == .clean {
+      throw LogError(
+        .outOfRange, "\(data.path): cannot read from \(from); the log ends at \(view.lastIndex)")
+    }
+    return status
   }
 
   /// The suffix for messages about corrupt or lost data.

@@ -77,7 +77,6 @@ def test_read_prints_json_with_checksum_and_base64_payload(log):
     [
         ("--from 5 --to 99", "last\n"),
         ("--from 6", ""),
-        (f"--from {INDEX_MAX} --json", ""),
         ("--follow --from 5 --to 5", "last\n"),
     ],
 )
@@ -119,6 +118,8 @@ def test_truncate_and_trim_remove_both_ends(trimmed):
     "command, message",
     [
         ("raftlog read --from 2 --data", r"entry 2.*trimmed.* 3\b"),
+        ("raftlog read --from 5 --data", "ends at 3"),
+        (f"raftlog read --from {INDEX_MAX} --data", "ends at 3"),
         ("raftlog read --to 2 --data", r" 3\b"),
         ("raftlog read --from 1 --follow --data", r" 3\b"),
         ("walinspect follow --from 1", r" 3\b"),

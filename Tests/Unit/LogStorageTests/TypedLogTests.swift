@@ -39,9 +39,32 @@ import Testing
 
   @Test func readsOfEmptyLogEnd() async throws {
     #expect(try log.bounds.isEmpty && log.base.read(from: 1).isEmpty)
-    for position: ReadPosition in [.earliest, .latest, .afterSnapshot, .index(0), .after(.max)] {
+    for position: ReadPosition in [.earliest, .latest, .afterSnapshot, .index(0), .after(0)] {
       #expect(try await log.entries(from: position).values().isEmpty)
     }
+  }
+
+  @Test(arguments: [LogIndex(3), .max]) func readBeyondTheEndFails(cursor: LogIndex) async throws {
+    try await log.append(contentsOf: 1...2)
+    #expect(try await log.entries(from: .after(2)).values().isEmpty)
+    #expect(try log.base.read(from: 3).isEmpty)
+    #expect(await logError { try log.base.read(from: max(cursor, 4)) }?.code == .outOfRange)
+    let finite = await logError { try await log.entries(from: .after(cursor)).values() }
+    #expect(finite?.code == .outOfRange && finite?.message.contains("ends at 2") == true)
+    // Growing past the position does not hide the entries that the reader would skip.
+    var following = log.follow(from: .after(cursor)).makeAsyncIterator()
+    try await log.append(contentsOf: 3...5)
+    #expect(await logError { try await following.next() }?.code == .outOfRange)
+  }
+
+  @Test func readReturnsOneEntry() async throws {
+    try await log.append(contentsOf: [10, 20])
+    try await log.base.append("text".utf8)
+    try await log.trim(before: 2)
+    #expect(try log.read(2) == LogEntry(index: 2, term: 0, value: 20))
+    #expect(await logError { try log.read(1) }?.firstIndex == 2)
+    #expect(await logError { try log.read(3) }?.index == 3)
+    #expect(await logError { try log.read(4) }?.code == .outOfRange)
   }
 
   @Test func finiteReadIgnoresLaterAppendsAndEndsAtTruncation() async throws {

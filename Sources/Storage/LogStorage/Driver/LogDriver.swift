@@ -57,6 +57,7 @@ enum WaitCondition: Sendable {
 /// - The mutex is never held during I/O.
 /// - Only the thread that dequeued a lane's current job uses that lane's executor.
 /// - Each waiter is resumed exactly once.
+/// - Once stopped, the driver holds no file descriptor.
 final class LogDriver: Sendable {
   struct State: ~Copyable {
     var engine: LogEngine
@@ -91,11 +92,20 @@ final class LogDriver: Sendable {
 
   /// Boxes a lane's executor. It needs no lock because a lane has at most one job in flight.
   private final class LaneExecutor: @unchecked Sendable {
-    var executor: DiskExecutor
+    /// `nil` once the driver has stopped.
+    var executor: DiskExecutor?
+    /// The time at which the writer lane next checks that the active segment still exists.
+    var nextCheck = Duration.zero
+
     init(_ directory: any StorageDirectory) { executor = DiskExecutor(directory: directory) }
   }
 
-  let directory: any StorageDirectory
+  /// How long the log may acknowledge writes to a file that has been deleted.
+  private static let deletionCheckInterval = Duration.milliseconds(250)
+
+  let path: String
+  /// `nil` once the driver has stopped, if the directory has a file descriptor.
+  private let openDirectory: Mutex<(any StorageDirectory)?>
   let state: BargingMutex<State>
   private let lock: any DirectoryLock
   private let reporter: StorageReporter
@@ -115,12 +125,20 @@ final class LogDriver: Sendable {
     engine: consuming sending LogEngine, directory: any StorageDirectory, lock: any DirectoryLock,
     reporter: StorageReporter
   ) {
-    self.directory = directory
+    path = directory.path
+    openDirectory = Mutex(directory)
     self.lock = lock
     self.reporter = reporter
     writerLane = LaneExecutor(directory)
     backgroundLane = LaneExecutor(directory)
     state = BargingMutex(State(engine: engine))
+  }
+
+  /// Returns the log's directory. A reader can still be behind when the log closes, and then opens
+  /// the directory for each read.
+  func directory() throws(LogError) -> any StorageDirectory {
+    if let directory = openDirectory.withLock({ $0 }) { return directory }
+    do { return try POSIXDirectory(path: path) } catch { throw LogError(error) }
   }
 
   // MARK: Changing the state
@@ -167,7 +185,7 @@ final class LogDriver: Sendable {
     guard missing > 0 else { return }
     for _ in 0..<missing { threadEnded() }
     stop()
-    throw LogError(.storage, "\(directory.path): cannot start the log's I/O threads")
+    throw LogError(.storage, "\(path): cannot start the log's I/O threads")
   }
 
   /// The next action of a lane thread.
@@ -253,15 +271,36 @@ final class LogDriver: Sendable {
     _ job: DiskJob, _ lane: Lane, then body: (inout State) -> Result
   ) -> (result: Result, released: Int) {
     let executor = lane == .writer ? writerLane : backgroundLane
-    let failure = executor.executor.execute(job.steps)
+    let failure = executor.executor!.execute(job.steps)
     let now = monotonicNow()
+    if lane == .writer, now >= writerLane.nextCheck {
+      writerLane.nextCheck = now + Self.deletionCheckInterval
+      poisonIfDeleted()
+    }
     return updateState { state in
       state.engine.completed(job.id, failure, now: now)
       return body(&state)
     }
   }
 
-  /// Stops the threads, fails the remaining waiters and releases the directory lock.
+  /// Poisons the log if its active segment has been deleted, alone or with the directory. Writes
+  /// and syncs still succeed on such a file, but its entries vanish when it is closed.
+  ///
+  /// The caller has a writer job in flight, so the active segment cannot change.
+  private func poisonIfDeleted() {
+    let name = state.withLock { $0.engine.appender.fileName }
+    do throws(StorageError) {
+      _ = try openDirectory.withLock({ $0 })?.open(name, .read)
+    } catch {
+      guard error.isNotFound else { return }
+      let message =
+        "\(error.path) was deleted while the log was open, and its entries are lost; close the "
+        + "log, and restore it from a backup or create a new one"
+      updateState { $0.engine.poison(LogError(.poisoned, message, storageError: error)) }
+    }
+  }
+
+  /// Stops the threads, fails the remaining waiters, and releases the files and the directory lock.
   ///
   /// Jobs in flight finish, but queued requests are abandoned.
   func stop() {
@@ -279,6 +318,9 @@ final class LogDriver: Sendable {
     let (waiters, latches) = state.withLock { ($0.waiters.removeAll(), $0.latches.removeAll()) }
     for latch in latches { latch.open(.recheck) }
     for waiter in waiters { waiter.finish(.failure(LogError(.closed, "the log is closed"))) }
+    writerLane.executor = nil
+    backgroundLane.executor = nil
+    openDirectory.withLock { if $0 is POSIXDirectory { $0 = nil } }
     lock.release()
     reporter.flush()
     stopped.open(.done)
@@ -296,8 +338,15 @@ final class LogDriver: Sendable {
   /// Submits a request and blocks until it completes.
   func performBlocking(_ body: (inout LogEngine) throws(LogError) -> Ticket) throws(LogError) {
     let waiter = ThreadWaiter()
-    wait(.thread(waiter), for: .completed(try request(body)))
-    try waiter.wait()
+    let ticket = try request(body)
+    wait(.thread(waiter), for: .completed(ticket))
+    do { try waiter.wait() } catch { throw failure(error, ofRequestFrom: ticket) }
+  }
+
+  /// Sets `mayHaveTakenEffect` in the error of an accepted request, unless its first part is known
+  /// to have had no effect. The later parts then had none either, because they fail with it.
+  func failure(_ error: LogError, ofRequestFrom ticket: Ticket) -> LogError {
+    state.withLock { $0.failedTickets.hadNoEffect(ticket) } ? error : error.withUnknownOutcome
   }
 
   /// Queues entries for appending, or returns `nil` if the write queue is full.
@@ -328,7 +377,11 @@ final class LogDriver: Sendable {
         return (receipt, state.nextAction(for: receipt.ticket, now: now))
       }.result
       if let (receipt, action) = accepted {
-        try runToCompletion(action, for: receipt.ticket)
+        do {
+          try runToCompletion(action, for: receipt.ticket)
+        } catch {
+          throw failure(error, ofRequestFrom: receipt.firstTicket)
+        }
         return receipt.indices
       }
       let waiter = ThreadWaiter()

@@ -84,10 +84,17 @@ package struct FailedTickets {
         evicted.error.code,
         "request \(ticket) is too old for its outcome to be known, and may have failed; "
           + "read the log to check (an old failure, possibly of a different request, was: "
-          + "\(evicted.error.message))")
+          + "\(evicted.error.message))"
+      ).withUnknownOutcome
     }
     let i = failures.partitioningIndex { $0.tickets.upperBound >= ticket }
     guard i < failures.count, failures[i].tickets.contains(ticket) else { return nil }
     return failures[i].error
+  }
+
+  /// Returns whether a request is known to have failed without changing the log. The requests that
+  /// are pending when the log is poisoned may have reached the disk.
+  func hadNoEffect(_ ticket: Ticket) -> Bool {
+    error(for: ticket).map { $0.code != .poisoned && !$0.mayHaveTakenEffect } ?? false
   }
 }

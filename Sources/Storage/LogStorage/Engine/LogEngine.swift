@@ -21,7 +21,11 @@ package struct FailedRequests: Sendable {
 public struct AppendReceipt: Hashable, Sendable {
   /// The indices assigned to the entries. If the append fails, later entries reuse them.
   public let indices: ClosedRange<LogIndex>
+  /// The ticket of the last entry.
   package let ticket: Ticket
+
+  /// The ticket of the first entry. Each entry has its own.
+  var firstTicket: Ticket { ticket - (indices.upperBound - indices.lowerBound) }
 }
 
 /// The write-ahead log as a deterministic state machine: it turns requests, job results and the

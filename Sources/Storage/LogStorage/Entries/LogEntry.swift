@@ -18,6 +18,17 @@ public struct LogEntry<Value: Sendable>: Sendable {
   }
 }
 
+extension LogEntry {
+  /// Decodes an entry of a standalone log.
+  init(_ entry: Entry, codec: LogCodec<Value>) throws(LogError) {
+    do {
+      self.init(index: entry.index, term: entry.term, value: try codec.decode(entry.payload))
+    } catch {
+      throw LogError(codec: error, "cannot decode entry \(entry.index)", index: entry.index)
+    }
+  }
+}
+
 extension LogEntry<Bytes> {
   /// The bytes that the application appended. This is another name for `value`.
   public var payload: Bytes { value }

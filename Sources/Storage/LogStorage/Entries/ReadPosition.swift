@@ -7,7 +7,7 @@ public enum ReadPosition: Hashable, Sendable {
   /// The entry after the current end of the log.
   case latest
   /// The first entry at or after this index. The read fails with `trimmed` if entries from this
-  /// index onward have been trimmed.
+  /// index onward have been trimmed, and with `outOfRange` if the log ends before `index - 1`.
   case index(LogIndex)
   /// The first entry that the snapshot of a `SegmentedLog` does not cover. Without a snapshot, this
   /// is index 1. On a replicated log, it is the same as `earliest`.

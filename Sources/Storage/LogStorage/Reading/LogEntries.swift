@@ -6,7 +6,8 @@ import Synchronization
 ///
 /// The sequence delivers each entry once it is written, which may be before it is durable.
 /// Iteration throws `LogError` with `trimmed` if the next entry has been trimmed, with `codec` if
-/// it cannot be decoded, and with `cancelled` if the task is cancelled.
+/// it cannot be decoded, with `outOfRange` if the starting position is beyond the end of the log,
+/// and with `cancelled` if the task is cancelled.
 ///
 /// ## Truncation
 ///
@@ -35,6 +36,8 @@ public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
     private let codec: LogCodec<Value>
     private let history: TruncationHistory
     private let startIndex: LogIndex
+    /// Set if the log ended before the starting position when the iterator was created.
+    private var startError: LogError?
     /// The index of the last entry to deliver, or `nil` when following the log.
     private var lastIndex: LogIndex?
     /// The index of the next entry to deliver.
@@ -64,10 +67,13 @@ public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
         case .afterSnapshot: snapshot + 1
         }
       next = startIndex
+      guard case .index(let index) = entries.start else { return }
+      do { try log.requireReadPosition(index) } catch { startError = error }
     }
 
     /// Returns the next entry, or `nil` at the end of the sequence.
     public mutating func next() async throws(LogError) -> Element? {
+      if let startError { throw startError }
       while true {
         rewindIfTruncated()
         if lastIndex.map({ next > $0 }) ?? Task.isShuttingDownGracefully { return nil }
@@ -79,12 +85,7 @@ public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
       let entry = buffer[position]
       position += 1
       next = entry.index + 1
-      do {
-        return LogEntry(
-          index: entry.index, term: entry.term, value: try codec.decode(entry.payload))
-      } catch {
-        throw LogError(codec: error, "cannot decode entry \(entry.index)", index: entry.index)
-      }
+      return try LogEntry(entry, codec: codec)
     }
 
     /// Returns the next entry, or `nil` at the end of the sequence.

@@ -109,7 +109,7 @@ final class SegmentedLogReader: Sendable {
     while true {
       do throws(LogError) {
         return try request.readEntries(
-          bytesExpected: bytesLeft == .max ? 0 : bytesLeft, in: driver.directory, indexes,
+          bytesExpected: bytesLeft == .max ? 0 : bytesLeft, in: driver.directory(), indexes,
           into: visit)
       } catch {
         let isNotFound = error.storageError?.isNotFound == true

@@ -35,7 +35,7 @@ package final class StandaloneSnapshots: Sendable {
   /// A thread that needs both mutexes locks the driver's first.
   private let state: Mutex<State>
 
-  private var directory: any StorageDirectory { driver.directory }
+  private var directory: any StorageDirectory { get throws(LogError) { try driver.directory() } }
   var newest: SnapshotName? { state.withLock { $0.newest } }
 
   init(_ driver: LogDriver, newest: SnapshotName?, seed: UInt64, reporter: StorageReporter) {
@@ -72,6 +72,7 @@ package final class StandaloneSnapshots: Sendable {
   /// Removes the file of an interrupted save. If a repair has left the log shorter than its
   /// snapshot, this method also resets the log, so that new entries never reuse covered indices.
   func recover() throws(LogError) {
+    let directory = try directory
     do throws(StorageError) {
       try directory.remove(SnapshotWriter.temporaryFileName)
     } catch {
@@ -136,7 +137,7 @@ package final class StandaloneSnapshots: Sendable {
         remove(SnapshotWriter.temporaryFileName)
         throw classify(error, "save", name)
       }
-      try compact(behind: name)
+      do throws(LogError) { try compact(behind: name) } catch { throw error.withUnknownOutcome }
     }
   }
 
@@ -161,6 +162,7 @@ package final class StandaloneSnapshots: Sendable {
   private func publish(_ name: SnapshotName) throws(LogError) {
     // The log may have been poisoned by a failed directory sync, which must not be retried.
     if let poison = driver.state.withLock({ $0.engine.poison }) { throw poison }
+    let directory = try directory
     do throws(StorageError) {
       try directory.rename(SnapshotWriter.temporaryFileName, to: name.description)
       try directory.sync(nil)
@@ -169,7 +171,7 @@ package final class StandaloneSnapshots: Sendable {
       // If the outcome is unknown, neither a trim nor a truncation is safe.
       let failure = error.hadNoEffect ? LogError(error) : LogError(writing: error)
       if failure.code == .poisoned { try driver.request { $0.poison(failure) } }
-      throw failure
+      throw error.hadNoEffect ? failure : failure.withUnknownOutcome
     }
   }
 
@@ -187,6 +189,7 @@ package final class StandaloneSnapshots: Sendable {
 
   /// Removes an unneeded file. If that fails, the next save tries again.
   private func remove(_ name: String) {
+    guard let directory = try? directory else { return }
     do throws(StorageError) {
       try directory.remove(name)
     } catch {
@@ -205,7 +208,7 @@ package final class StandaloneSnapshots: Sendable {
         if first == 1 { return nil }
         throw LogError(
           .lost,
-          "\(directory.path) has no snapshot, but the entries before \(first) were trimmed; put "
+          "\(driver.path) has no snapshot, but the entries before \(first) were trimmed; put "
             + "back the snapshot file, or save a new snapshot")
       }
       do {
@@ -247,7 +250,7 @@ package final class StandaloneSnapshots: Sendable {
   }
 
   private func classify(_ error: any Error, _ verb: String, _ name: SnapshotName) -> LogError {
-    let message = "cannot \(verb) \(directory.path)/\(name)"
+    let message = "cannot \(verb) \(driver.path)/\(name)"
     return switch error {
     case let error as LogError: error
     case let error as StorageError: LogError(error)
