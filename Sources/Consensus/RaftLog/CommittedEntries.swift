@@ -5,7 +5,8 @@
 /// pages of about 1 MiB.
 ///
 /// The sequence never skips an entry. If a trim overtakes it, it continues until the entries have
-/// been deleted from disk, and then throws `trimmed`.
+/// been deleted from disk, and then throws `trimmed`. If it starts beyond the end of this node's
+/// log, it asks the leader, and throws `outOfRange` if the cluster's log is too short as well.
 public struct CommittedEntries<Value: Sendable>: AsyncSequence, Sendable {
   let cursor: LogCursor
   let codec: LogCodec<Value>
@@ -28,8 +29,7 @@ public struct CommittedEntries<Value: Sendable>: AsyncSequence, Sendable {
       async throws(ReplicatedLogError) -> LogEntry<Value>?
     {
       guard let entry = try await cursor.next() else { return nil }
-      let value = try codec.value(of: entry.payload, at: entry.index)
-      return LogEntry(index: entry.index, term: entry.term, value: value)
+      return try codec.entry(entry)
     }
   }
 }

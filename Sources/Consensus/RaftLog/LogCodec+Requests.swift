@@ -17,3 +17,10 @@ extension LogCodec {
     }
   }
 }
+
+extension LogCodec where Value: Sendable {
+  func entry(_ entry: Entry) throws(ReplicatedLogError) -> LogEntry<Value> {
+    LogEntry(
+      index: entry.index, term: entry.term, value: try value(of: entry.payload, at: entry.index))
+  }
+}

@@ -12,6 +12,8 @@ struct LogCursor: Sendable {
   private var lastIndex: LogIndex?
   private var page: ArraySlice<Entry> = []
   private var hasDelivered = false
+  /// The highest index that a finite read returns. Set it before the first call of `next`.
+  var endIndex = LogIndex.max
 
   init(
     _ node: ClusterNode, from start: ReadPosition, consistency: ReadConsistency, isFollowing: Bool
@@ -83,7 +85,9 @@ struct LogCursor: Sendable {
   }
 
   private mutating func resolveStart() async throws(ReplicatedLogError) {
-    let state = try await node.retentionState(isFollowing ? "follow" : "read", consistency)
+    let position: LogIndex = if case .index(let index) = start { index } else { 1 }
+    let state = try await node.retentionState(
+      isFollowing ? "follow" : "read", consistency, through: max(position, 1) - 1)
     let index =
       switch start {
       case .earliest, .afterSnapshot: state.startIndex
@@ -94,17 +98,30 @@ struct LogCursor: Sendable {
       throw .trimmed(index, firstIndex: state.startIndex)
     }
     nextIndex = max(index, state.startIndex)
-    if !isFollowing { lastIndex = state.lastIndex }
+    if !isFollowing { lastIndex = min(state.lastIndex, endIndex) }
   }
 }
 
 extension ClusterNode {
-  /// Reads the state of a node that is a `ReplicatedLog`.
-  func retentionState(_ span: String?, _ consistency: ReadConsistency)
+  /// Reads the state of a node that is a `ReplicatedLog`, which must include the entry at `index`.
+  ///
+  /// If the local state does not, this node may only be behind, so the read becomes linearizable.
+  func retentionState(_ span: String?, _ consistency: ReadConsistency, through index: LogIndex = 0)
     async throws(ReplicatedLogError) -> RetentionState
   {
     try await request(span) { (runtime) throws(ReplicatedLogError) in
-      try await runtime.appliedState(consistency).retention!
+      var state = try await runtime.appliedState(consistency)
+      if state.index < index, consistency != .linearizable {
+        state = try await runtime.appliedState(.linearizable)
+      }
+      guard state.index >= index else {
+        throw ReplicatedLogError(
+          .outOfRange,
+          "entry \(index) does not exist: the cluster's log ends at \(state.index); if you stored "
+            + "this index, it belongs to another log, or this log was restored to an earlier "
+            + "point; rebuild the reader's state")
+      }
+      return state.retention!
     }
   }
 }

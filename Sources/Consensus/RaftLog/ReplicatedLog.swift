@@ -92,6 +92,24 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
 
   // MARK: Reading
 
+  /// Reads one entry.
+  ///
+  /// The read needs a leader only if this node has not applied the entry yet.
+  ///
+  /// - Parameter index: An index that an append or a read returned, on any node.
+  /// - Throws: `trimmed` if the entry is no longer retained, `outOfRange` if it is not committed,
+  ///   `invalidRequest` if it is one of Raft's internal entries, or the errors of
+  ///   `CommittedEntries`.
+  public func read(_ index: LogIndex) async throws(ReplicatedLogError) -> LogEntry<Value> {
+    _ = try await retentionState(nil, .local, through: index)
+    var cursor = LogCursor(self, from: .index(index), consistency: .local, isFollowing: false)
+    cursor.endIndex = index
+    guard let entry = try await cursor.next(), entry.index == index else {
+      throw ReplicatedLogError(.invalidRequest, "entry \(index) is not an application's entry")
+    }
+    return try codec.entry(entry)
+  }
+
   /// Returns the entries from a position through the end of the log at the start of the iteration.
   public func entries(
     from start: ReadPosition = .earliest, consistency: ReadConsistency = .linearizable

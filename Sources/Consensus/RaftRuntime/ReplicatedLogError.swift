@@ -37,6 +37,8 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     public static let invalidRequest = Code(description: "invalidRequest")
     /// The requested entries are no longer retained; see `firstIndex`.
     public static let trimmed = Code(description: "trimmed")
+    /// A read position is beyond the cluster's commit index, so it did not come from this log.
+    public static let outOfRange = Code(description: "outOfRange")
     /// The node was stopped or has failed. If it failed, `ClusterNode.run()` throws the cause.
     public static let stopped = Code(description: "stopped")
     /// A disk is full or has failed, stored entries are corrupt, or a snapshot could not be taken.

@@ -106,6 +106,55 @@ import Testing
     }
   }
 
+  @Test func readBeyondTheCommitIndexFails() async throws {
+    try await cluster.run {
+      let last = try await append(1...3)[2]
+      for id in cluster.nodes {
+        let log = cluster[id]
+        #expect(try await log.entries(from: .after(last), consistency: .local).values() == [])
+        let errors = await [
+          requestError { try await log.entries(from: .after(last + 1)).values() },
+          requestError { try await log.entries(from: .after(.max), consistency: .local).values() },
+          requestError { try await log.follow(from: .after(last + 1)).values() },
+          requestError { try await log.read(last + 1) },
+        ]
+        #expect(errors.allSatisfy { $0?.code == .outOfRange })
+      }
+    }
+  }
+
+  @Test func laggingNodeAcceptsAPositionFromAnotherNode() async throws {
+    try await cluster.run {
+      let id = try cluster.follower()
+      cluster.isolate(id)
+      let indices = try await append(1...5)
+      let log = cluster[id]
+      let next = cluster.start {
+        try await log.follow(from: .after(indices[3])).first { _ in true }
+      }
+      let single = cluster.start { try await log.read(indices[2]) }
+      try await cluster.sleep(for: .milliseconds(500))
+      cluster.heal()
+      #expect(try await next.value?.value == 5)
+      #expect(try await single.value.value == 3)
+    }
+  }
+
+  @Test func readReturnsOneEntryWithoutALeader() async throws {
+    try await cluster.run {
+      let first = try await append(1...2)
+      for id in cluster.nodes { try cluster.restart(id) }
+      let third = try await append(3...3)[0]
+      let log = cluster[try cluster.follower()]
+      try await log.trim(before: first[1])
+      cluster.kill(try cluster.leader())
+      cluster.isolate(log.configuration.id)
+      #expect(try await [log.read(first[1]).value, log.read(third).value] == [2, 3])
+      #expect(await requestError { try await log.read(first[0]) }?.code == .trimmed)
+      #expect(await requestError { try await log.read(first[1] + 1) }?.code == .invalidRequest)
+    }
+  }
+
   @Test func trimOfInternalEntriesDoesNotFailAReader() async throws {
     try await cluster.run {
       let first = try await append(1...1)[0]
