@@ -16,7 +16,7 @@ def build_guide(package):
 def test_guide_program_keeps_its_state_and_works_with_the_tools(scratch):
     program = build_guide(scratch / "package")
     for balance in ("5", "10", "15"):
-        assert run(program).lines == [balance, "new", "42", "true"]
+        assert run(program).lines == [balance, "new", "new", "42", "true"]
     run("walinspect", "verify", "account")
     snapshots = run("walinspect", "snapshots", "account").stdout
     assert "snapshot-3-0" in snapshots and "unusable" not in snapshots

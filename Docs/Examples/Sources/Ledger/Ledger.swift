@@ -32,7 +32,8 @@ struct Ledger: AsyncParsableCommand {
       var accounts = try await log.loadSnapshot(as: Accounts.self) ?? Accounts()
       for try await entry in log.entries(from: .afterSnapshot) { accounts.apply(entry.value) }
 
-      // Validate before appending, because every event in the log will be replayed.
+      // Only this task uses the log, so it can validate, append and then apply. A server with
+      // concurrent tasks must apply the entries by reading them, as the guide shows.
       guard accounts.balances[account, default: 0] + event.amount >= 0 else {
         throw ValidationError("\(account) has insufficient funds")
       }
