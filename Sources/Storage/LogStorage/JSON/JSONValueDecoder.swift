@@ -15,9 +15,16 @@ struct JSONValueDecoder: Decoder, SingleValueDecodingContainer {
   private var kind: Unicode.Scalar { document.kind(of: number) }
   private var bytes: Range<Int> { document.values[number].bytes }
 
+  /// The number of fields or elements.
+  private var count: Int {
+    var count = 0
+    document.forEachValue(in: number) { _ in count += 1 }
+    return count
+  }
+
   func container<Key: CodingKey>(keyedBy type: Key.Type) throws -> KeyedDecodingContainer<Key> {
     guard kind == "{" else { throw mismatch([String: Any].self) }
-    var fields: [String: Int] = [:]
+    var fields = [String: Int](minimumCapacity: count)
     try document.forEachValue(in: number) { field in
       guard let name = document.string(at: document.values[field].label),
         fields.updateValue(field, forKey: name) == nil
@@ -31,8 +38,6 @@ struct JSONValueDecoder: Decoder, SingleValueDecodingContainer {
 
   func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
     guard kind == "[" else { throw mismatch([Any].self) }
-    var count = 0
-    document.forEachValue(in: number) { _ in count += 1 }
     return JSONArrayContainer(array: self, count: count, next: number + 1)
   }
 
