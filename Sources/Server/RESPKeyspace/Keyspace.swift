@@ -51,10 +51,8 @@ package struct Keyspace: Sendable {
 
   /// The index of the last applied entry.
   package internal(set) var appliedIndex: LogIndex = 0
-  /// Whether a transaction whose format supports `WATCH` has been applied.
-  var hasVersions = false
   /// The version that a change gives to a key. Every entry has its own, whatever its kind.
-  package var version: LogIndex { hasVersions ? appliedIndex : 0 }
+  package var version: LogIndex { appliedIndex }
   /// The leader's time as of the last applied transaction, in milliseconds since the Unix epoch. It
   /// alone decides which keys have expired.
   var clock: Int64 = 0
@@ -80,9 +78,6 @@ package struct Keyspace: Sendable {
   package var changedStreams: StreamChanges?
   /// The number of records that the current request may still deliver to consumers.
   var deliveryBudget = 0
-  /// Whether the current entry is subject to the limits on `~` trimming, on expiry and on the steps
-  /// of reads. An entry of an earlier version is not, so that a replay has the original result.
-  var limitsWork = true
   /// Whether a consumer group has changed since this property was last cleared.
   var hasGroupChanged = false
 
@@ -269,8 +264,6 @@ package struct Keyspace: Sendable {
     let result: Result<T, CommandError>
     do { result = .success(try body(&stream, &logUsage)) } catch { result = .failure(error) }
     stream.enforceRetention(default: defaultRetention, at: clock, &logUsage)
-    // Earlier snapshots lack this counter, and a replica that replays their entries must agree.
-    if version == 0 { stream.addedCount = Int64(stream.records.count) }
     usedBytes += stream.memoryBytes - bytes
     trimDeadlines.move(stream.key, from: deadline, to: stream.trimDeadline)
     if wakesReaders { changedStreams?.insert(key) }

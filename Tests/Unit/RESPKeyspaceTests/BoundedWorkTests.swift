@@ -17,16 +17,6 @@ import Testing
     _ = try shell.apply(Array(repeating: append, count: count))
   }
 
-  /// Applies an entry that has the given format version.
-  private mutating func apply(_ requests: [Request], version: UInt8) throws -> [Reply] {
-    var bytes = Transaction(time: shell.time, requests: requests).encoded.array
-    bytes[4] = version
-    let payload = Bytes(bytes)
-    let decoded = try CommittedTransaction(decoding: payload.span)
-    return shell.keyspace.apply(try #require(decoded), at: shell.keyspace.appliedIndex + 1)
-      .map(\.reply)
-  }
-
   private func replies(to requests: [Request], stepsMax: Int) -> [String] {
     var replies: [String] = []
     shell.keyspace.execute(requests, stepsMax: stepsMax) {
@@ -67,17 +57,17 @@ import Testing
   }
 
   /// Each `EXISTS` takes 1,024 steps, so the budget lasts for 32 of them and one read per write.
-  @Test(arguments: [false, true], [3, 4] as [UInt8])
-  mutating func readsOfATransactionThatWritesAreLimited(inSession: Bool, version: UInt8) throws {
+  @Test(arguments: [false, true])
+  mutating func readsOfATransactionThatWritesAreLimited(inSession: Bool) throws {
     var options = ExecOptions()
     if inSession { options.session = RequestNumber(session: 1, number: 1) }
     try apply(["RAFT SESSION"])
     let exists = Shell.arguments("EXISTS" + String(repeating: " n", count: 1024))
     let commands =
       Array(repeating: exists, count: 32) + ["INCR n", "GET n", "GET n"].map(Shell.arguments)
-    let reply = Shell.text(try apply([.exec(commands, options)], version: version)[0])
+    let reply = try shell.apply([.exec(commands, options)])[0]
     #expect(reply.hasPrefix("*35" + String(repeating: " :0", count: 32) + " :1 $1 1 "))
-    #expect(reply.hasSuffix(version == 3 ? "$1 1 $1 1" : "32768 steps; read separately"))
+    #expect(reply.hasSuffix("32768 steps; read separately"))
   }
 
   @Test mutating func pipelineCannotRepeatALargeRetryWithoutLimit() throws {
@@ -93,15 +83,14 @@ import Testing
   @Test mutating func approximateTrimRemovesAtMostTenThousandRecords() throws {
     try append(10_300, to: "s")
     let original = shell
-    for (line, version, length) in [
-      ("XTRIM s MAXLEN ~ 1", 4, 300), ("XTRIM s MINID ~ 2", 4, 300),
-      ("XADD s MAXLEN ~ 1 2 f v", 4, 301), ("XTRIM s MAXLEN ~ 1 LIMIT 10100", 4, 200),
-      ("XTRIM s MAXLEN ~ 1 LIMIT 0", 4, 1), ("XTRIM s MAXLEN 1", 4, 1),
-      ("XTRIM s MAXLEN ~ 1", 3, 1),
-    ] as [(String, UInt8, Int)] {
+    for (line, length) in [
+      ("XTRIM s MAXLEN ~ 1", 300), ("XTRIM s MINID ~ 2", 300), ("XADD s MAXLEN ~ 1 2 f v", 301),
+      ("XTRIM s MAXLEN ~ 1 LIMIT 10100", 200), ("XTRIM s MAXLEN ~ 1 LIMIT 0", 1),
+      ("XTRIM s MAXLEN 1", 1),
+    ] {
       shell = original
-      _ = try apply([.command(Shell.arguments(line))], version: version)
-      #expect(shell.run("XLEN s") == ":\(length)", "\(line) in version \(version)")
+      try apply([line])
+      #expect(shell.run("XLEN s") == ":\(length)", "\(line)")
     }
   }
 

@@ -111,15 +111,10 @@ import Testing
     }
   }
 
-  @Test(arguments: [3, 4] as [UInt8])
-  mutating func onlyAnOldEntryCanSetTheLastIDBelowADeletedRecord(version: UInt8) throws {
+  @Test mutating func lastIDCannotBeSetBelowADeletedRecord() {
     _ = shell.run("XDEL s 3")
-    let request = Request.command(Shell.arguments("XSETID s 2"))
-    var entry = Transaction(time: shell.time, requests: [request]).encoded.array
-    entry[4] = version
-    let transaction = try #require(try CommittedTransaction(decoding: entry.rawSpan))
-    _ = shell.keyspace.apply(transaction, at: shell.keyspace.appliedIndex + 1)
-    #expect((shell.run("XADD s 3 f v") == "$3 3-0") == (version == 3))
+    #expect(shell.run("XSETID s 2").contains("max_deleted_entry_id"))
+    #expect(shell.run("XADD s 3 f v").hasPrefix("-ERR"))
   }
 
   @Test mutating func oneRequestDeliversABoundedNumberOfRecords() throws {

@@ -70,8 +70,6 @@ import Testing
     #expect(restored.run("RAFT SESSION") == ":3001")
   }
 
-  /// An entry with a session command uses format version 2, so that a release without session
-  /// support cannot misinterpret it. Other entries still use version 1.
   /// Returns a keyspace with a session, and a group on a stream of `count` records.
   private func makeStream(count: Int, replyBytesMax: Int = 1 << 20) throws -> Keyspace {
     var keyspace = Keyspace(replyBytesMax: replyBytesMax)

@@ -103,18 +103,6 @@ import Testing
     #expect(shell.run("XRANGE s - +") == expected)
   }
 
-  /// Replicas must agree whether they replay old entries or restore an old snapshot, which counts
-  /// only the records that remain.
-  @Test mutating func version1EntriesCountOnlyRemainingRecords() throws {
-    let requests = (1...5).map { Request.command(Shell.arguments("XADD s MAXLEN 2 \($0) f v")) }
-    var entry = Transaction(time: 1, requests: requests).encoded.array
-    entry[4] = 1
-    let payload = Bytes(entry)
-    _ = shell.keyspace.apply(try CommittedTransaction(decoding: payload.span)!, at: 1)
-    shell.log[1] = payload
-    #expect(shell.run("XINFO STREAM s").contains("entries-added :2 "))
-  }
-
   /// A corrupt record is either rejected, or yields a keyspace on which every command works.
   @Test(arguments: [false, true])
   mutating func corruptRecordsDoNotTrap(isVersion1: Bool) throws {

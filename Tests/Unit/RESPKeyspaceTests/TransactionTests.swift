@@ -8,16 +8,16 @@ import Testing
 /// read.
 @Suite struct TransactionTests {
   /// Encodes `SET k v`, then an `EXEC` of two `INCR n` commands, with a timestamp of 258 ms.
-  private static let version1Entry: [UInt8] =
-    Array("\nKV:".utf8) + [1, 2, 1, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0]
+  private static let writesEntry: [UInt8] =
+    Array("\nKV:".utf8) + [4, 2, 1, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0]
     + [0, 3, 0, 0, 0, 3, 0, 0, 0] + Array("SET".utf8) + [1, 0, 0, 0] + Array("k".utf8)
     + [1, 0, 0, 0] + Array("v".utf8)
     + [1, 2, 0, 0, 0] + increment + increment
   private static let increment: [UInt8] =
     [2, 0, 0, 0, 4, 0, 0, 0] + Array("INCR".utf8) + [1, 0, 0, 0] + Array("n".utf8)
-  /// Encodes `RAFT SESSION`, which requires format version 2.
-  private static let version2Entry: [UInt8] =
-    Array("\nKV:".utf8) + [2, 2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]
+  /// Encodes `RAFT SESSION`.
+  private static let sessionEntry: [UInt8] =
+    Array("\nKV:".utf8) + [4, 2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]
     + [0, 2, 0, 0, 0, 4, 0, 0, 0] + Array("RAFT".utf8) + [7, 0, 0, 0] + Array("SESSION".utf8)
 
   private func decode(_ bytes: [UInt8]) throws -> CommittedTransaction? {
@@ -29,22 +29,27 @@ import Testing
       .command(Shell.arguments("SET k v")),
       .exec([Shell.arguments("INCR n"), Shell.arguments("INCR n")]),
     ]
-    var version4Entry = Self.version1Entry
-    version4Entry[4] = 4
-    #expect(Transaction(time: 258, requests: requests).encoded.array == version4Entry)
+    #expect(Transaction(time: 258, requests: requests).encoded.array == Self.writesEntry)
     var keyspace = Keyspace()
-    let replies = keyspace.apply(try #require(try decode(Self.version1Entry)), at: 1).map(\.reply)
+    let replies = keyspace.apply(try #require(try decode(Self.writesEntry)), at: 1).map(\.reply)
     #expect(replies == [.ok, .array([.integer(1), .integer(2)])])
     #expect(
-      keyspace.apply(try #require(try decode(Self.version2Entry)), at: 2).map(\.reply) == [
+      keyspace.apply(try #require(try decode(Self.sessionEntry)), at: 2).map(\.reply) == [
         .integer(1)
       ])
+  }
+
+  @Test(arguments: [1, 2, 3, 5] as [UInt8])
+  func otherFormatsAreRefused(version: UInt8) {
+    var entry = Self.writesEntry
+    entry[4] = version
+    #expect(throws: FormatError.self) { try decode(entry) }
   }
 
   /// Decoding a truncated, extended or modified entry may throw, but must not trap. The decoder has
   /// to handle arbitrary bytes, because a valid checksum does not imply a well-formed payload.
   @Test func malformedEntriesDoNotTrap() throws {
-    for entry in [Self.version1Entry, Self.version2Entry] {
+    for entry in [Self.writesEntry, Self.sessionEntry] {
       for end in 5..<entry.count {
         #expect(throws: FormatError.self, "length \(end)") { try decode(Array(entry[..<end])) }
       }

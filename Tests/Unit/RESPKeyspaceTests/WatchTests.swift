@@ -10,7 +10,7 @@ import Testing
   private var random = SplitMix64(seed: 8)
 
   private enum Entry: CaseIterable {
-    case command, legacyCommand, tick, relocation
+    case command, tick, relocation
   }
 
   /// `%` is a digit.
@@ -45,12 +45,6 @@ import Testing
     case .tick: _ = try shell.apply([])
     case .relocation:
       for payload in shell.planRelocation(bytesMax: .max) { try shell.relocate(payload) }
-    case .legacyCommand:
-      var bytes = Transaction(time: shell.time, requests: [randomRequest()]).encoded.array
-      bytes[4] = 2
-      let (payload, index) = (Bytes(bytes), shell.keyspace.appliedIndex + 1)
-      shell.log[index] = payload
-      _ = shell.keyspace.apply(try CommittedTransaction(decoding: payload.span)!, at: index)
     }
   }
 

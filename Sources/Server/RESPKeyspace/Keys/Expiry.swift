@@ -150,7 +150,7 @@ extension Keyspace {
 
   /// Returns the number of chunks under a key that count toward `expirationsPerEntryMax`.
   private func chunkCount(of key: [UInt8]) -> Int {
-    guard limitsWork, case .stream(let stream)? = storedItem(key)?.value else { return 0 }
+    guard case .stream(let stream)? = storedItem(key)?.value else { return 0 }
     return stream.records.chunks.count
   }
 

@@ -78,10 +78,11 @@ extension Keyspace {
       }
     guard shouldSet else { return old }
     // A value that has already expired does not change a missing key, as `WATCH` can observe.
-    // Entries before version 4 created the key first, and must replay alike.
-    let isExpired = deadline != 0 && deadline <= clock
-    if !isExpired || !limitsWork { set(key, to: value, deadline: deadline) }
-    if isExpired { remove(key) }
+    if deadline != 0, deadline <= clock {
+      remove(key)
+    } else {
+      set(key, to: value, deadline: deadline)
+    }
     return options.returnsOldValue ? old : .ok
   }
 

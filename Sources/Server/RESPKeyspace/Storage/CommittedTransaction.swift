@@ -16,25 +16,21 @@ package struct CommittedTransaction: Sendable {
 
   /// The timestamp in milliseconds since the Unix epoch. It is the keyspace's only source of time.
   package let time: UInt64
-  /// Whether the entry is from before leaders stamped the time and keys had versions.
-  fileprivate let isLegacy: Bool
-  fileprivate let limitsWork: Bool
   fileprivate let payloadBytes: Int
   fileprivate var steps: Deque<Step> = []
 
   /// Decodes an entry payload, or returns `nil` if the payload is not a transaction.
   ///
-  /// - Throws: `FormatError` if the transaction is malformed or needs a newer raftlog version. The
+  /// - Throws: `FormatError` if the transaction is malformed or from another raftlog version. The
   ///   caller must not skip the entry, because other nodes may have applied it.
   package init?(decoding bytes: RawSpan) throws(FormatError) {
     var reader = ByteReader(bytes)
     guard reader.consume(magic: Transaction.magic) else { return nil }
     let version = try reader.u8()
-    guard (1...Transaction.version).contains(version) else {
+    guard version == Transaction.version else {
       throw FormatError(.unsupported, "unsupported transaction version \(version)")
     }
-    (time, isLegacy, payloadBytes) = (try reader.u64(), version < 3, bytes.byteCount)
-    limitsWork = version >= 4
+    (time, payloadBytes) = (try reader.u64(), bytes.byteCount)
     for _ in 0..<(try reader.u32()) {
       let exec = try reader.execHeader()
       if let exec { steps.append(.exec(count: exec.count, exec.options)) }
@@ -90,13 +86,8 @@ extension Keyspace {
   package mutating func apply(
     _ transaction: consuming CommittedTransaction, at index: LogIndex, isAwaited: Bool = true
   ) -> [PendingReply] {
-    (appliedIndex, limitsWork) = (index, transaction.limitsWork)
-    // Snapshots of the same age as a legacy entry have no versions and no clock, and replicas must
-    // agree whether they replay the entry or restore such a snapshot.
-    if !transaction.isLegacy {
-      hasVersions = true
-      advanceClock(to: Int64(clamping: transaction.time))
-    }
+    appliedIndex = index
+    advanceClock(to: Int64(clamping: transaction.time))
     let payloadBytes = transaction.payloadBytes
     var run = TransactionRun(consume transaction, isAwaited: isAwaited, budget: replyBytesMax)
     var replies: [PendingReply] = []
@@ -114,8 +105,6 @@ private struct TransactionRun {
   private let time: UInt64
   private let isAwaited: Bool
   private var remainingWrites = 0
-  /// The steps with which each budget starts.
-  private let stepsMax: Int
   /// The remaining allowance for the replies that are built now.
   private var budget: ReadBudget
   /// The size of the cached lists that retries have returned.
@@ -126,9 +115,7 @@ private struct TransactionRun {
 
   init(_ transaction: consuming CommittedTransaction, isAwaited: Bool, budget: Int) {
     (time, self.isAwaited) = (transaction.time, isAwaited)
-    // Leave room for the steps that writes add.
-    stepsMax = transaction.limitsWork ? ReadBudget.entrySteps : .max / 2
-    self.budget = ReadBudget(bytes: budget, steps: stepsMax)
+    self.budget = ReadBudget(bytes: budget, steps: ReadBudget.entrySteps)
     steps = exchange(&transaction.steps, with: [])
     guard isAwaited else { return }
     remainingWrites = steps.count { if case .command(.write) = $0 { true } else { false } }
@@ -165,7 +152,9 @@ private struct TransactionRun {
     guard let session = options.session else {
       return .exec((0..<count).map { _ in apply(nextCommand(), to: &keyspace) })
     }
-    var (replies, budget) = ([Reply](), ReadBudget(bytes: Self.sessionBudget, steps: stepsMax))
+    var (replies, budget) = (
+      [Reply](), ReadBudget(bytes: Self.sessionBudget, steps: ReadBudget.entrySteps)
+    )
     // The limit appears in error messages.
     let localLimit = exchange(&keyspace.replyBytesMax, with: Self.sessionBudget)
     for _ in 0..<count {

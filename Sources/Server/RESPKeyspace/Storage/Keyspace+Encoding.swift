@@ -25,9 +25,8 @@ enum SnapshotRecordKind: UInt8 {
 /// key is a string, a serial number, a version and a deadline. The elements of a stream, a group
 /// and a consumer follow it directly, possibly in later records.
 enum SnapshotElement: UInt8 {
-  /// The applied index, the version, the clock, the last serial number, the size of the last
-  /// extent, the default policy, the version of the last flush, and a list of deletion slots (u32)
-  /// with their versions.
+  /// The applied index, the clock, the last serial number, the size of the last extent, the default
+  /// policy, the version of the last flush, and a list of deletion slots (u32) with their versions.
   case header
   /// The first index of an extent.
   case extent
@@ -147,7 +146,6 @@ extension Keyspace {
 extension ByteWriter {
   fileprivate mutating func header(of keyspace: Keyspace) {
     u64(keyspace.appliedIndex)
-    u64(keyspace.version)
     integer(keyspace.clock)
     u64(keyspace.lastSerial)
     u64(UInt64(keyspace.logUsage.tailBytes))

@@ -121,7 +121,7 @@ package struct KeyspaceDecoder {
 
   private mutating func readHeader(_ reader: inout ByteReader) throws(FormatError) {
     try require(current == nil && keyspace.logUsage.extents.isEmpty, "misplaced header")
-    (keyspace.appliedIndex, keyspace.hasVersions) = (try reader.counter(), try reader.counter() > 0)
+    keyspace.appliedIndex = try reader.counter()
     (keyspace.clock, keyspace.lastSerial) = (try reader.time(), try reader.counter())
     keyspace.logUsage.tailBytes = min(
       Int(clamping: try reader.u64()), keyspace.logUsage.extentBytes)

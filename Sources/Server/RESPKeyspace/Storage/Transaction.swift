@@ -92,13 +92,11 @@ extension Request {
 ///   byte 1 with a session ID and a request number (u64 each).
 ///
 /// A transaction without requests only advances the clock. The fields of an `XADD` stay in the entry
-/// as the body of the record. Version 2 added sessions. In version 3, the timestamp is the leader's.
-/// Version 4 limits the work of an entry; see `Keyspace.limitsWork`.
+/// as the body of the record.
 ///
 /// Only validated commands may be encoded, because a node stops at an entry that it cannot parse
-/// (see `CommittedTransaction`). When you add a command or an option, add a version and write it
-/// only for transactions that use the new feature. Older nodes then keep working until a client
-/// uses that feature.
+/// (see `CommittedTransaction`). A new command or option needs a new version of the state machine;
+/// see `KeyspaceMachine.supportedVersion`.
 package struct Transaction: Hashable, Sendable {
   /// The time in milliseconds since the Unix epoch. The leader replaces a follower's time.
   package var time: UInt64

@@ -75,19 +75,18 @@ extension Keyspace {
     precondition(!body.isEmpty, "the command must come from a log entry")
     let location = RecordLocation(
       index: appliedIndex, offset: UInt32(body.lowerBound), size: UInt32(body.count))
-    let limitsWork = limitsWork
     return try modifyStream(append.key) { (stream, usage) throws(CommandError) in
       let id = try stream.lastID.nextEntryID(append.idSpecifier, at: time)
       stream.append(StreamRecord(id: id, location: location), &usage)
-      if let trim = append.trim { stream.trim(trim, limitsWork: limitsWork, &usage) }
+      if let trim = append.trim { stream.trim(trim, &usage) }
       return id.reply
     }
   }
 
   mutating func apply(_ trim: StreamTrim, to key: [UInt8]) throws(CommandError) -> Reply {
     guard try hasStream(key) else { return .integer(0) }
-    return try modifyStream(key) { [limitsWork] stream, usage in
-      .count(stream.trim(trim, limitsWork: limitsWork, &usage))
+    return try modifyStream(key) { stream, usage in
+      .count(stream.trim(trim, &usage))
     }
   }
 

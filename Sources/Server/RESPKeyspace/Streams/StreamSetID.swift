@@ -36,10 +36,8 @@ extension CommandError {
 extension Keyspace {
   mutating func apply(_ command: StreamSetID) throws(CommandError) -> Reply {
     guard try hasStream(command.key) else { throw .noSuchKey }
-    // Entries before version 4 could reuse the ID of a deleted record, and must replay alike.
-    let mayReuseIDs = !limitsWork
     return try modifyStream(command.key) { (stream, _) throws(CommandError) in
-      guard command.lastID >= stream.maxDeletedID || mayReuseIDs else {
+      guard command.lastID >= stream.maxDeletedID else {
         throw .idIsSmaller("current max_deleted_entry_id")
       }
       guard command.lastID >= stream.records.last?.id ?? .min else {

@@ -93,8 +93,8 @@ extension StreamTrim {
 extension RecordStream {
   /// Trims the stream and returns the number of records removed.
   @discardableResult
-  mutating func trim(_ options: StreamTrim, limitsWork: Bool, _ usage: inout LogUsage) -> Int {
-    let limit = limitsWork && options.hasDefaultLimit ? StreamTrim.defaultLimit : options.limit
+  mutating func trim(_ options: StreamTrim, _ usage: inout LogUsage) -> Int {
+    let limit = options.hasDefaultLimit ? StreamTrim.defaultLimit : options.limit
     return trim(&usage, limit: limit ?? .max) { oldest, count, _ in
       switch options.bound {
       case .maxLength(let length): count > length
