@@ -39,7 +39,7 @@ extension ClusterNode {
   /// - Returns: The position of the committed configuration entry. The node may still be catching
   ///   up.
   /// - Throws: The errors of `change`. Also `invalidRequest` if the node does not identify itself
-  ///   at its address within five seconds.
+  ///   at its address within five seconds, or does not support the active version.
   @discardableResult
   public func add(
     _ id: NodeID, at address: String, replacing old: NodeID? = nil

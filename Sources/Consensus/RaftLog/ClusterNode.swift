@@ -122,6 +122,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   ) throws -> Host {
     do {
       var options = try configuration.validated()
+      try applier.validateSupportedVersion()
       options.node.noopPayload = applier.kind.noopPayload
       if custom == nil { try LogOpener.requireNoUnfinishedSibling(of: options.path) }
       let directory = try custom ?? POSIXDirectory(path: options.path, create: true)

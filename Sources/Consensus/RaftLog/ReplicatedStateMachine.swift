@@ -66,8 +66,8 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   /// - Returns: The state machine's output.
   /// - Throws: `unknownOutcome` if the node cannot determine whether the command was committed.
   ///   `unknownOutput` if it was committed, but its output is not available. `notLeader`,
-  ///   `overloaded`, `fenced`, `tooLarge`, `codec`, `invalidRequest` or `storage` if it was
-  ///   rejected.
+  ///   `overloaded`, `fenced`, `tooLarge`, `codec`, `invalidRequest`, `inactiveVersion` or
+  ///   `storage` if it was rejected.
   @discardableResult
   public func perform(
     _ command: Machine.Command, idempotencyKey: String? = nil, fence: Term? = nil
@@ -75,6 +75,9 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     try await request("perform") { (runtime) throws(ReplicatedLogError) in
       let payload = try payload(for: command, key: idempotencyKey)
       let freesSpace = Machine.freesSpace(command)
+      if case let version = Machine.requiredVersion(for: command), version > runtime.activeVersion {
+        try await runtime.waitUntilActive(version: version)
+      }
       let deadline = idempotencyKey == nil ? nil : runtime.host.now + runtime.leaderTimeout
       // The rejection of a retry says nothing about an earlier attempt, so report that attempt.
       var uncertain: ReplicatedLogError?

@@ -49,6 +49,9 @@ package final class NodeHandle: Sendable {
   /// The lowest `NodeOptions.stateBytesMax` of this node and the voters.
   package var stateBytesMax: Int? { loop.peers.stateLimits.lowest }
 
+  /// See `Applier.activeVersion`.
+  package var activeVersion: Int { applier.activeVersion }
+
   /// Whether the node is taking a snapshot, which may free space. Call this on the event loop.
   package var isTakingSnapshot: Bool { loop.stage.member?.node.isTakingSnapshot ?? false }
 

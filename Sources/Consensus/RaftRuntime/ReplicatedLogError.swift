@@ -35,6 +35,8 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     /// An argument is invalid, or the membership change or leadership transfer is not possible in
     /// the current configuration. The request had no effect.
     public static let invalidRequest = Code(description: "invalidRequest")
+    /// The command needs a version of the state machine that is not active yet. It had no effect.
+    public static let inactiveVersion = Code(description: "inactiveVersion")
     /// The requested entries are no longer retained; see `firstIndex`.
     public static let trimmed = Code(description: "trimmed")
     /// A read position is beyond the cluster's commit index, so it did not come from this log.

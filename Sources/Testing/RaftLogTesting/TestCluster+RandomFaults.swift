@@ -31,6 +31,8 @@ extension TestCluster {
   /// The output of each command is compared whenever a node applies or replays it: with `==`, or
   /// property by property if it is not `Equatable`.
   ///
+  /// Nodes that run another program are upgraded during the first round; see `withProgram`.
+  ///
   /// All replicas share one process, so a dependence on the host or on Swift's per-process hash
   /// seed can go unnoticed.
   ///
@@ -39,7 +41,8 @@ extension TestCluster {
   ///   - clients: The number of concurrent clients.
   ///   - workload: Makes one or a few requests to a random member. It may throw the errors that
   ///     faults and concurrent clients cause: `notLeader`, `unknownOutcome`, `unknownOutput`,
-  ///     `stopped`, `overloaded`, `fenced`, `unexpectedIndex` and `trimmed`.
+  ///     `stopped`, `overloaded`, `fenced`, `unexpectedIndex`, `trimmed` and
+  ///     `inactiveVersion`.
   ///   - state: Reads everything that must be equal on all replicas.
   /// - Returns: The final state, for checking the application's own invariants.
   /// - Throws: `SimulationError`, which has the seed and the faults, if the replicas diverge, a
@@ -60,7 +63,7 @@ extension TestCluster {
     for _ in 0..<rounds {
       result = try await run { [self] in
         do {
-          let ids = try await self[findLeader()].status()?.members.map(\.id) ?? nodes
+          let ids = try await anyNode(findLeader()).status()?.members.map(\.id) ?? nodes
           try await runRound(on: ids, clients: clients, load, workload)
           let final = try await verifyReplicas(ids, state)
           if let difference = outputs.firstDifference { throw error(.diverged, difference) }
@@ -89,8 +92,10 @@ extension TestCluster {
           var random = SimulationRandom(seed: world.nextRandom())
           while load.isRunning {
             do {
-              try await workload(self[ids.randomElement(using: &random)!], &random)
-              load.successes += 1
+              if let id = ids.filter(runsThisProgram).randomElement(using: &random) {
+                try await workload(self[id], &random)
+                load.successes += 1
+              }
             } catch let error as ReplicatedLogError where error.isExpectedUnderFaults {
               load.lastError = error
             }
@@ -106,6 +111,7 @@ extension TestCluster {
           try inject(Fault.allCases.randomElement(using: &random)!, at: id, of: ids)
         }
         try inject(.heal, at: ids[0], of: ids)
+        for id in ids where !runsThisProgram(id) { try inject(.restart, at: id, of: ids) }
         // Clients that were waiting for a leader complete their requests during this pause.
         try await sleep(for: .milliseconds(500))
         load.isRunning = false
@@ -115,7 +121,7 @@ extension TestCluster {
 
   private func inject(_ fault: Fault, at id: NodeID, of ids: [NodeID]) throws {
     if let nodeFailure { throw nodeFailure }
-    let running = ids.filter(isUp).map { self[$0] }
+    let running = ids.filter(isUp).map(anyNode)
     switch fault {
     case .crash:
       record("node \(id) crashes")
@@ -224,7 +230,7 @@ extension ReplicatedLogError {
   fileprivate var isExpectedUnderFaults: Bool {
     [
       .notLeader, .unknownOutcome, .unknownOutput, .stopped, .overloaded, .fenced, .unexpectedIndex,
-      .trimmed,
+      .trimmed, .inactiveVersion,
     ].contains(code)
   }
 }

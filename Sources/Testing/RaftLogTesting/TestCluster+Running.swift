@@ -125,10 +125,19 @@ extension TestCluster {
   /// - Throws: `SimulationError` if there is no such leader after 60 seconds of simulated time.
   public func leader() throws -> NodeID { try wait { [self] in try await findLeader() } }
 
+  /// Waits for a leader. Returns it, or a running node of this program if the leader has another.
+  private func defaultNode() throws -> NodeID {
+    let leader = try leader()
+    guard let id = ([leader] + nodes).first(where: { isUp($0) && runsThisProgram($0) }) else {
+      throw error(.invalidArgument, "no node runs this program; restart a node with it first")
+    }
+    return id
+  }
+
   func findLeader() async throws -> NodeID {
     while true {
       for id in nodes where isUp(id) {
-        let node = self[id]
+        let node = anyNode(id)
         guard let status = try? await node.status(), status.role == .leader,
           status.commit == status.last.index,
           (try? await node.preparedRuntime.attemptLinearizableRead()) != nil
@@ -152,7 +161,7 @@ extension TestCluster {
   public func perform<Machine>(
     _ command: Machine.Command, idempotencyKey: String? = nil, on node: NodeID? = nil
   ) throws -> Machine.Output where Node == ReplicatedStateMachine<Machine> {
-    let node = self[try node ?? leader()]
+    let node = self[try node ?? defaultNode()]
     return try wait { try await node.perform(command, idempotencyKey: idempotencyKey) }
   }
 
@@ -167,7 +176,7 @@ extension TestCluster {
   public func read<Machine: StateMachine, Value: Sendable>(
     on node: NodeID? = nil, _ body: @escaping @Sendable (Machine) throws -> Value
   ) throws -> Value where Node == ReplicatedStateMachine<Machine> {
-    let node = self[try node ?? leader()]
+    let node = self[try node ?? defaultNode()]
     return try wait { try await node.read(body) }
   }
 }

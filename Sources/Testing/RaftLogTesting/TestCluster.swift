@@ -25,11 +25,7 @@ package import SimulatedIO
 /// Use a cluster from one test, and from the closures that the test passes to it. It runs those
 /// closures one step at a time.
 public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
-  private struct Member {
-    var disk: SimulatedDisk
-    var host: SimulatedHost
-    var node: Node
-  }
+  private typealias Member = SimulatedMachines.Member
 
   /// The seed with which the cluster was created.
   public let seed: UInt64
@@ -40,7 +36,13 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   let outputs = OutputComparison()
   private let initialIDs: [NodeID]
   private let makeNode: (NodeConfiguration) throws -> Node
-  private var members: [NodeID: Member] = [:]
+  /// The cluster from which `withProgram` created this one. It owns the nodes.
+  private let origin: AnyObject?
+  private let machines: SimulatedMachines
+  private var members: [NodeID: Member] {
+    get { machines.members }
+    _modify { yield &machines.members }
+  }
   /// Explains the hang of a test that awaits a request outside of `run`.
   private var watchdog: Task<Void, any Error>?
 
@@ -78,11 +80,38 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
     tasks = SimulatedTasks(in: world)
     initialIDs = (0..<max(nodes, 0)).map { NodeID($0 + 1) }
     makeNode = node
+    (origin, machines) = (nil, SimulatedMachines())
     guard nodes > 0 else { throw error(.invalidArgument, "a cluster needs at least one node") }
     for id in initialIDs { try start(id, on: SimulatedDisk()) }
   }
 
+  private init<Other>(
+    _ other: TestCluster<Other>, node: @escaping (NodeConfiguration) throws -> Node
+  ) {
+    (seed, world, tasks, initialIDs) = (other.seed, other.world, other.tasks, other.initialIDs)
+    (origin, machines, makeNode) = (other, other.machines, node)
+  }
+
+  /// Returns the same cluster with another program, to test an upgrade.
+  ///
+  ///     let new = old.withProgram {
+  ///       ReplicatedStateMachine(NextCounter(), codec: .json, configuration: $0)
+  ///     }
+  ///     try new.restart(1)  // Upgrades node 1.
+  ///     try old.restart(1)  // Takes it back.
+  ///
+  /// Both values share their nodes, disks, network and clock. Each starts nodes with its own
+  /// program, and sends requests only to nodes of its own type.
+  ///
+  /// - Parameter node: Creates a node of the other program, as for the initializer.
+  public func withProgram<Other: TestableNode>(
+    _ node: @escaping (NodeConfiguration) throws -> Other
+  ) -> TestCluster<Other> {
+    TestCluster<Other>(self, node: node)
+  }
+
   deinit {
+    guard origin == nil else { return }
     watchdog?.cancel()
     for id in nodes { kill(id) }
     world.shutdown()
@@ -117,8 +146,19 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   ///
   /// A restart replaces the node with a new instance.
   ///
-  /// - Precondition: `nodes` contains `id`, as for all methods that take a node's ID.
-  public subscript(id: NodeID) -> Node { member(id).node }
+  /// - Precondition: `nodes` contains `id`, as for all methods that take a node's ID. The node runs
+  ///   this program; see `withProgram`.
+  public subscript(id: NodeID) -> Node {
+    guard let node = anyNode(id) as? Node else {
+      preconditionFailure("node \(id) runs another program; use the cluster that started it")
+    }
+    return node
+  }
+
+  /// A node of any program.
+  package func anyNode(_ id: NodeID) -> ClusterNode { member(id).node }
+
+  func runsThisProgram(_ id: NodeID) -> Bool { anyNode(id) is Node }
 
   /// Returns the simulated address of a node, for use with `ClusterNode.add`.
   public func address(of node: NodeID) -> String { SimulatedWorld.address(of: node).address }
@@ -207,11 +247,22 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   /// An error for the first node that has failed, if there is one.
   var nodeFailure: SimulationError? {
     for id in nodes {
-      guard case .failure(let cause)? = self[id].outcome else { continue }
+      guard case .failure(let cause)? = anyNode(id).outcome else { continue }
       return error(.nodeFailed, "node \(id) failed: \(cause)", cause: cause)
     }
     return nil
   }
+}
+
+/// The nodes of a cluster, which its programs share.
+private final class SimulatedMachines {
+  struct Member {
+    var disk: SimulatedDisk
+    var host: SimulatedHost
+    var node: ClusterNode
+  }
+
+  var members: [NodeID: Member] = [:]
 }
 
 extension NodeOptions {

@@ -16,21 +16,44 @@ struct Registers: StateMachine, Codable, Sendable {
       command: numbers, output: LogCodec(encode: { Bytes("\($0)") }, decode: { Int($0.text)! }))
   }
 
+  struct VersionViolation: Error { let problem: String }
+
+  /// A node reads this when it is created; see `Programs`.
+  @TaskLocal static var supportedVersion = 1
+
   private(set) var values: [Int: Int] = [:]
   /// Distinguishes the initial states. No command changes it, and it is 0 in an empty database.
   var origin = 0
+  private var version = 1
+  /// The sum of the versions of all commands. It differs if replicas migrate at different indices.
+  private(set) var versionSum = 0
+
+  /// A quarter of the values need a higher version.
+  static func requiredVersion(for command: [Int]) -> Int {
+    command.count == 2 ? max(command[1] / 1000 % 8 - 4, 1) : 1
+  }
+
+  mutating func migrate(to next: Int) throws {
+    guard next == version + 1 else { throw VersionViolation(problem: "\(version) to \(next)") }
+    version = next
+  }
 
   static func freesSpace(_ command: [Int]) -> Bool { command.count == 2 && command[1] == 0 }
 
-  mutating func apply(_ command: [Int], context: CommandContext) -> Int {
+  mutating func apply(_ command: [Int], context: CommandContext) throws -> Int {
+    guard context.version == version, Self.requiredVersion(for: command) <= version else {
+      throw VersionViolation(problem: "\(command) with \(context) in version \(version)")
+    }
+    versionSum += version
     let previous = values[command[0]] ?? 0
     values[command[0]] = command.count == 2 ? command[1] : previous + 1
     return previous
   }
 
   func digest() -> StateDigest {
-    { [values, origin] hasher in
+    { [values, origin, versionSum] hasher in
       try hasher.combine(origin)
+      try hasher.combine(versionSum)
       try hasher.combine(unordered: values) { hasher, register in
         try hasher.combine(register.key)
         try hasher.combine(register.value)
@@ -65,6 +88,16 @@ final class RegisterDatabase: PersistentStateMachine {
 
   static func freesSpace(_ command: [Int]) -> Bool { Registers.freesSpace(command) }
 
+  static func requiredVersion(for command: [Int]) -> Int { Registers.requiredVersion(for: command) }
+  static var supportedVersion: Int { Registers.supportedVersion }
+
+  func migrate(to version: Int, checkpoint: Checkpoint) throws {
+    var next = contents
+    try next.registers.migrate(to: version)
+    for row in checkpoint.rows { next.checkpoint[row.id] = row.value.array }
+    commit(next)
+  }
+
   func lastCheckpoint() -> Checkpoint? {
     Checkpoint(rows: contents.checkpoint.map { Checkpoint.Row(id: $0, value: $1) })
   }
@@ -73,7 +106,9 @@ final class RegisterDatabase: PersistentStateMachine {
 
   func apply(_ batch: CommandBatch<[Int], Int>) throws -> [Int] {
     var next = contents
-    let outputs = batch.map { next.registers.apply($0.command, context: .init(index: $0.index)) }
+    let outputs = try batch.map {
+      try next.registers.apply($0.command, context: .init(index: $0.index, version: batch.version))
+    }
     for row in try batch.checkpoint(outputs).rows { next.checkpoint[row.id] = row.value.array }
     commit(next)
     return outputs

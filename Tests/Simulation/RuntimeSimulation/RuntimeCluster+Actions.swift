@@ -147,6 +147,7 @@ extension RuntimeCluster {
       try nodes.join(added)
       didStart(added)
     }
+    if choice == 1 || choice > 3 { oracle.departingNodes.insert(node) }
     request(.membershipChange) { [added, address = nodes.address(of: added)] in
       switch choice {
       case 0: try await log.add(added, at: address)

@@ -137,6 +137,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     case .success: oracle.count(.cleanShutdown)
     case .failure(let error):
       oracle.note("node \(node) failed: \(error)")
+      if workload.excuses(error, of: node) { break }
       if !wasDiskFull || (error as? NodeError)?.code == .inconsistent {
         oracle.recordViolation("node \(node) failed: \(error)")
       }

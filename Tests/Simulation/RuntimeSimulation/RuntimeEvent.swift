@@ -29,6 +29,8 @@ enum RuntimeEvent: String, SimulationEvent, CaseIterable {
   case election = "elections won"
   case transfer = "leadership transfers"
   case membershipChange = "membership changes"
+  case upgrade = "runs with a rolling upgrade"
+  case oldProgramStopped = "nodes stopped by a newer version"
   case snapshot = "requested snapshots"
   case comparison = "comparisons of replicas under faults"
   case incompleteComparison = "comparisons that a member did not answer"

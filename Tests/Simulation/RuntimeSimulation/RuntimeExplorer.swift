@@ -5,9 +5,9 @@ package import RaftSimulation
 /// linearizability and liveness.
 ///
 /// `RuntimeOracle` checks the clients' history and the elections, and each `Workload` checks its
-/// replies. No packet may violate the protocol, no node may fail unless its disk was full, and a
-/// leadership transfer may succeed only if its target was elected. After the last action, these
-/// methods of `RuntimeCluster` check liveness:
+/// replies. No packet may violate the protocol, no node may fail unless its disk was full or
+/// `Programs` excuses it, and a leadership transfer may succeed only if its target was elected.
+/// After the last action, these methods of `RuntimeCluster` check liveness:
 ///
 /// - `converge`: every request completes although clients have no timeouts, and every member
 ///   becomes ready, accepts a write, returns the same state and agrees in a comparison of replicas.
@@ -79,13 +79,16 @@ package struct RuntimeExplorer: Explorer {
           .run(subset, until: actions.last?.time ?? .zero)
       }
     }
+    let programs = Programs(
+      oracle, seed: clusterSeed &+ 7, changingUntil: actions.last?.time ?? .zero)
     do {
       switch plan.clientKind {
       case .redis: try run(RedisWorkload(RedisServers(plan, oracle), seed: clusterSeed))
       case .streams:
         try run(StreamWorkload(plan, oracle, seed: clusterSeed &+ 1))
-      case .inMemory: try run(StateMachineWorkload<Registers>())
-      case .persistent: try run(StateMachineWorkload<RegisterDatabase>(seed: clusterSeed &+ 1))
+      case .inMemory: try run(StateMachineWorkload<Registers>(programs))
+      case .persistent:
+        try run(StateMachineWorkload<RegisterDatabase>(programs, seed: clusterSeed &+ 1))
       case .log: try run(LogWorkload(usesPolicies: clusterSeed.isMultiple(of: 3)))
       }
     } catch {

@@ -38,6 +38,8 @@ final class RuntimeOracle: @unchecked Sendable {
   /// The trace hash covers the times of the traced events and the values that clients observed.
   private(set) var result: RunResult<RuntimeAction>
   private(set) var leaders: [Term: NodeID] = [:]
+  /// The nodes whose removal or replacement was requested.
+  var departingNodes: Set<NodeID> = []
   /// The error of each node's wall clock in milliseconds, if the workload has set one.
   var clockErrors: [NodeID: Int] = [:]
   /// The errors of the wall clocks of all leaders so far, in milliseconds.

@@ -8,6 +8,7 @@ struct StateMachineWorkload<Machine: StateMachineProtocol>: Workload, @unchecked
 where Machine.Command == [Int], Machine.Output == Int {
   typealias Node = ReplicatedStateMachine<Machine>
 
+  private let programs: Programs
   private let create: (NodeConfiguration) -> Node
   private let readRegisters: (Node, ReadConsistency) async throws -> Registers
   private let origin = Origin()
@@ -16,7 +17,8 @@ where Machine.Command == [Int], Machine.Output == Int {
   private final class Origin { var value: Int? }
 
   /// Passes a different initial state at each start of each node.
-  init() where Machine == Registers {
+  init(_ programs: Programs) where Machine == Registers {
+    self.programs = programs
     var initial = Registers()
     create = {
       initial.origin += 1
@@ -27,7 +29,8 @@ where Machine.Command == [Int], Machine.Output == Int {
 
   /// Keeps a database for each node. A restart undoes some of its transactions, or all of them. A
   /// sole founder has data, which it gets back until a read has proved the adoption.
-  init(seed: UInt64) where Machine == RegisterDatabase {
+  init(_ programs: Programs, seed: UInt64) where Machine == RegisterDatabase {
+    self.programs = programs
     var random = SplitMix64(seed: seed)
     var databases: [NodeID: RegisterDatabase] = [:]
     create = { [origin] configuration in
@@ -53,7 +56,15 @@ where Machine.Command == [Int], Machine.Output == Int {
     return registers
   }
 
-  func makeNode(_ configuration: NodeConfiguration) -> Node { create(configuration) }
+  func makeNode(_ configuration: NodeConfiguration) -> Node {
+    programs.start(configuration.id) { create(configuration) }
+  }
+
+  func excuses(_ error: any Error, of node: NodeID) -> Bool { programs.excuses(error, of: node) }
+
+  func checkIdleCluster(_ cluster: RuntimeCluster<Self>) throws {
+    try programs.checkActiveVersion(of: cluster)
+  }
 
   func runClient(on cluster: RuntimeCluster<Self>, _ random: inout SplitMix64) async {
     if random.oneIn(2) { return await writeWithRetries(on: cluster, &random) }
@@ -77,10 +88,13 @@ where Machine.Command == [Int], Machine.Output == Int {
   }
 
   func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?] {
-    try await oracle.readAllKeys { keys in
+    var versionSum = 0
+    let values = try await oracle.readAllKeys { keys in
       let registers = try await read(node, oracle)
+      versionSum = registers.versionSum
       return keys.map { registers.values[$0].map(UInt64.init) }
     }
+    return values + [UInt64(versionSum)]
   }
 
   private func perform(

@@ -32,11 +32,15 @@ protocol Workload: Sendable {
   /// Blocks in a read that no write satisfies, if the node promises to end it during an outage.
   func waitForEntries(on node: NodeID, of cluster: RuntimeCluster<Self>) async
 
+  /// Returns whether the workload has given a node a reason to fail with `error`.
+  func excuses(_ error: any Error, of node: NodeID) -> Bool
+
   /// Closes the client connections of a node, if the clients have any.
   func disconnectClients(of node: NodeID)
 }
 
 extension Workload {
+  func excuses(_ error: any Error, of node: NodeID) -> Bool { false }
   func didStart(_ node: Node, on host: SimulatedHost) {}
   func waitForEntries(on node: NodeID, of cluster: RuntimeCluster<Self>) async {}
   func checkIdleCluster(_ cluster: RuntimeCluster<Self>) throws {}

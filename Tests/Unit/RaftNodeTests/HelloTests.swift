@@ -36,6 +36,7 @@ import Testing
     withTerm.excludingConfiguration = 56
     withTerm.stateBytesMax = 78
     withTerm.clusterName = ClusterName("shard é")
+    withTerm.supportedVersion = 90
     withTerm.isRecipientRolledBack = true
     for hello in [
       hello(), hello(isBootstrapped: false, boots: 1...16), withoutGroup, withTerm, withAddress,

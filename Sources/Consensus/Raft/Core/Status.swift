@@ -89,6 +89,11 @@ public struct Status: Hashable, Sendable {
   /// empty again after a comparison in which all members agree, and after this node restarts.
   /// `RaftCore` leaves this empty for its runtime to fill in.
   public var differingReplicas: [NodeID] = []
+  /// The version of the state machine that is active on this node. `RaftCore` leaves this at 1.
+  public var activeVersion = 1
+  /// The highest version that each node last reported to support, for the same nodes as
+  /// `clientAddresses`.
+  public var supportedVersions: [NodeID: Int] = [:]
 
   /// The current term.
   public var term: Term { hardState.term }
@@ -182,6 +187,15 @@ extension RaftCore {
     switch role {
     case .leader(let leader): leader.peers.reduce(.max) { min($0, $1.match) }
     default: .max
+    }
+  }
+
+  /// Whether this node is a leader, and every other member has replied to it after `time`. A new
+  /// leader or a new member counts as a reply.
+  package func haveAllPeersReplied(after time: Duration) -> Bool {
+    switch role {
+    case .leader(let leader): leader.peers.allSatisfy { $0.lastContact > time }
+    default: false
     }
   }
 

@@ -406,6 +406,11 @@ extension Node {
   /// The time to allow for an exchange with peers that includes a few consecutive writes.
   package var operationTimeout: Duration { core.operationTimeout }
   package var roleKind: RoleKind { core.roleKind }
+  package var hasAppliedEntryOfCurrentTerm: Bool { core.terms.term(at: applied) == term }
+  /// See `RaftCore.haveAllPeersReplied(after:)`.
+  package func haveAllPeersReplied(after time: Duration) -> Bool {
+    core.haveAllPeersReplied(after: time)
+  }
   /// The loss record, which is set while this node may have lost acknowledged entries.
   package var lossRecord: LossRecord? { core.lossRecord }
   /// Returns whether the log ends before an index that this node acknowledged in `term`, and no

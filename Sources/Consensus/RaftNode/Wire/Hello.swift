@@ -13,7 +13,7 @@ package import LogFormat
 ///         10    2  newest supported protocol version
 ///         12    1  bootstrap state: 0 no cluster, 1 agreed to bootstrap, 2 bootstrapped
 ///         13    1  1 if the recipient was rolled back, otherwise 0
-///         14    2  reserved, zero
+///         14    2  highest version that the sender's state machine supports
 ///         16    8  node ID
 ///         24   16  incarnation
 ///         40   16  group ID, or zero
@@ -62,6 +62,8 @@ package struct Hello: Hashable, Sendable {
   package var stateBytesMax: Int?
   /// The name of the cluster that the sender belongs to, or is configured to form or join.
   package var clusterName: ClusterName?
+  /// The highest version that the sender's state machine supports.
+  package var supportedVersion = 1
   /// Whether the recipient's boot history omits a boot that the sender saw earlier. A reply with
   /// this flag rejects the connection.
   package var isRecipientRolledBack = false
@@ -91,7 +93,7 @@ package struct Hello: Hashable, Sendable {
     writer.u16(versions.upperBound)
     writer.u8(identity.group == nil ? 0 : identity.isBootstrapped ? 2 : 1)
     writer.u8(isRecipientRolledBack ? 1 : 0)
-    writer.fill(0, count: 2)
+    writer.u16(UInt16(supportedVersion))
     writer.u64(identity.id)
     writer.uid(identity.incarnation)
     writer.uid(identity.group ?? UID(high: 0, low: 0))
@@ -128,7 +130,7 @@ package struct Hello: Hashable, Sendable {
     let (oldest, newest) = (try reader.u16(), try reader.u16())
     let state = try reader.u8()
     isRecipientRolledBack = try reader.u8() != 0
-    try reader.skip(2)
+    supportedVersion = Int(try reader.u16())
     let id = try reader.u64()
     let incarnation = try reader.uid()
     let group = try reader.uid()

@@ -7,9 +7,9 @@ package import LogFormat
 /// copied or restored from a backup, so the peer may have lost entries that it acknowledged.
 package struct PeerRegistry: Sendable {
   private struct KnownPeer {
-    var id: NodeID
     var incarnation: UID
-    var boot: Boot
+    /// Nil until the peer belongs to a cluster.
+    var boot: Boot?
     /// The last boot seen at the peer's configured address. Anyone who can connect to this node can
     /// change `boot`, but not this value.
     var confirmedBoot: Boot?
@@ -19,6 +19,8 @@ package struct PeerRegistry: Sendable {
     var acknowledgedIndex: LogIndex = 0
     /// The client address in the peer's latest handshake.
     var clientAddress = ""
+    /// The supported version in the peer's latest handshake.
+    var supportedVersion = 1
   }
 
   /// One record per incarnation, ordered from the oldest handshake to the newest.
@@ -39,8 +41,17 @@ package struct PeerRegistry: Sendable {
     if local.isBootstrapped, peer.isBootstrapped, local.group != peer.group {
       throw .groupMismatch(peer: peer.group!, local: local.group!)
     }
-    try checkBootHistory(hello.boots, of: peer)
-    if !hello.boots.isEmpty { peers[peers.count - 1].clientAddress = hello.clientAddress }
+    let i = peers.firstIndex { $0.incarnation == peer.incarnation }
+    if let i, let lastSeen = peers[i].boot, hello.boots.omits(lastSeen) {
+      throw .divergedBootHistory(peer.id, lastSeen: lastSeen)
+    }
+    var record = i.map { peers.remove(at: $0) } ?? KnownPeer(incarnation: peer.incarnation)
+    if let boot = hello.boots.last {
+      (record.boot, record.clientAddress) = (boot, hello.clientAddress)
+    }
+    record.supportedVersion = hello.supportedVersion
+    peers.append(record)
+    if peers.count > Self.peersMax { peers.removeFirst() }
   }
 
   /// Returns the client address that an incarnation last advertised, or an empty string.
@@ -48,20 +59,9 @@ package struct PeerRegistry: Sendable {
     peers.last { $0.incarnation == incarnation }?.clientAddress ?? ""
   }
 
-  private mutating func checkBootHistory(_ boots: [Boot], of peer: PeerIdentity)
-    throws(HandshakeError)
-  {
-    guard let boot = boots.last else { return }
-    guard let i = peers.firstIndex(where: { $0.incarnation == peer.incarnation }) else {
-      peers.append(KnownPeer(id: peer.id, incarnation: peer.incarnation, boot: boot))
-      if peers.count > Self.peersMax { peers.removeFirst() }
-      return
-    }
-    let lastSeen = peers[i].boot
-    guard !boots.omits(lastSeen) else { throw .divergedBootHistory(peer.id, lastSeen: lastSeen) }
-    var record = peers.remove(at: i)
-    record.boot = boot
-    peers.append(record)
+  /// Returns the version that an incarnation last reported, or nil if it has sent no handshake.
+  package func supportedVersion(of incarnation: UID) -> Int? {
+    peers.last { $0.incarnation == incarnation }?.supportedVersion
   }
 
   /// Records the boot in an admitted reply that came from the peer's configured address.

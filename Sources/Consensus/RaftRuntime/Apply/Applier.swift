@@ -24,7 +24,11 @@ package final class Applier: @unchecked Sendable {
 
   typealias DigestHandler = @Sendable (Result<DigestCapture, any Error>) -> Void
 
+  /// Every version costs a new cluster one migration, so a date must not serve as a version.
+  private static let versionMax = 10_000
+
   package let kind: ReplicaKind
+  let supportedVersion: Int
   package let timestamping: (any LeaderTimestamped.Type)?
   /// See `ReplicaState.hasInitialState`.
   let hasInitialState: Bool
@@ -38,6 +42,10 @@ package final class Applier: @unchecked Sendable {
   private var readers: [AnyReadWaiter] = []
   private let startedIndex = Atomic<LogIndex>(0)
   private let digestHandlers = Mutex<[UInt64: DigestHandler]>([:])
+  private let publishedVersion = Atomic(1)
+
+  /// The active version as of the last applied batch. Thread-safe.
+  var activeVersion: Int { publishedVersion.load(ordering: .acquiring) }
 
   /// A number that increases with each entry that is passed to the state. Thread-safe.
   var steps: UInt64 { startedIndex.load(ordering: .relaxed) }
@@ -45,6 +53,15 @@ package final class Applier: @unchecked Sendable {
   package init(_ state: any ReplicaState) {
     (self.state, kind, timestamping) = (state, state.kind, state.timestamping)
     hasInitialState = state.hasInitialState
+    supportedVersion = state.supportedVersion
+  }
+
+  package func validateSupportedVersion() throws(NodeError) {
+    guard !(1...Self.versionMax).contains(supportedVersion) else { return }
+    throw NodeError(
+      code: .invalidOptions,
+      message: "supportedVersion is \(supportedVersion); number the versions consecutively, from 1 "
+        + "to at most \(Self.versionMax)")
   }
 
   /// Loads the state at startup, and restores the snapshot if it is newer.
@@ -131,12 +148,30 @@ package final class Applier: @unchecked Sendable {
   private func apply(_ entry: ControlEntry, at index: LogIndex, to state: any ReplicaState) throws {
     switch entry {
     case .retention(let command): state.apply(command, at: index)
-    case .version(let version): state.control.version = max(state.control.version, version)
+    case .version(let version): try activate(version, at: index, in: state)
     case .comparison(let id):
       let handler = digestHandlers.withLock { $0.removeValue(forKey: id) }
       handler?(Result { try captureDigest(of: state, at: index) })
     case .initialState(let bytes):
       if index == 1 { _ = try restore(state, from: StateReader(bytes), at: index) }
+    }
+  }
+
+  /// Runs the migrations up to `version`.
+  ///
+  /// A database saves each step with the index before the entry. After a crash between two steps,
+  /// the entry is therefore applied again, and continues with the next step.
+  private func activate(_ version: Int, at index: LogIndex, in state: any ReplicaState) throws {
+    try state.requireSupport(for: version, of: "log")
+    while state.control.version < version {
+      state.control.version += 1
+      do {
+        try state.migrate(after: index - 1)
+      } catch {
+        throw StateError(
+          description: "the migration to version \(state.control.version) failed: \(error); "
+            + "correct it and restart the node")
+      }
     }
   }
 
@@ -158,6 +193,7 @@ package final class Applier: @unchecked Sendable {
   {
     var reader = reader
     state.control = try StateHeader(from: &reader, expecting: kind).control
+    try state.requireSupport(for: state.control.version, of: "snapshot")
     return try state.restore(from: reader, at: index)
   }
 
@@ -192,7 +228,9 @@ package final class Applier: @unchecked Sendable {
   func mutate<Value>(_ body: (any ReplicaState) throws -> Value) throws -> Value {
     guard let state else { throw StateMachineUnavailable() }
     do {
-      return try body(state)
+      let value = try body(state)
+      publishedVersion.store(state.control.version, ordering: .releasing)
+      return value
     } catch {
       state.abandonBatch(after: error)
       self.state = nil

@@ -123,6 +123,7 @@ final class ApplyScheduler: @unchecked Sendable {
     switch result {
     case .success(let applied):
       state = .idle
+      reporter.record(activeVersion: applier.activeVersion)
       if let retention = applied.retention { context.stage.member?.retention.update(retention) }
       context.step(
         .applied(

@@ -32,6 +32,9 @@ package protocol ReplicaState: AnyObject, Sendable {
   /// of the batch.
   func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws
   func apply(_ command: RetentionCommand, at index: LogIndex)
+  /// Brings the state up to `control.version` from the version before. `index` is that of the last
+  /// batch.
+  func migrate(after index: LogIndex) throws
   /// Applies entries that have no proposers without decoding them, or returns `false` if the state
   /// needs their payloads.
   func applyWithoutPayloads(_ stored: StoredBatch) throws -> Bool
@@ -55,6 +58,7 @@ package protocol ReplicaState: AnyObject, Sendable {
 
 extension ReplicaState {
   package var supportedVersion: Int { 1 }
+  package func migrate(after index: LogIndex) {}
   package func apply(_ command: RetentionCommand, at index: LogIndex) {}
   package var timestamping: (any LeaderTimestamped.Type)? { nil }
   package func requireNoData() {}
@@ -65,6 +69,16 @@ extension ReplicaState {
   package func applyWithoutPayloads(_ stored: StoredBatch) -> Bool { false }
   package func finishBatch(at index: LogIndex) {}
   package func abandonBatch(after error: any Error) {}
+}
+
+extension ReplicaState {
+  /// Throws unless the program supports the version that is active in `source`.
+  func requireSupport(for version: Int, of source: String) throws(StateError) {
+    guard version > supportedVersion else { return }
+    throw StateError(
+      description: "the \(source) needs version \(version) of the state machine, but this program "
+        + "supports only version \(supportedVersion); upgrade the program")
+  }
 }
 
 /// A snapshot whose `StateHeader` has been read.

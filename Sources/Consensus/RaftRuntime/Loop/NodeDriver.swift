@@ -61,7 +61,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     self.onStop = onStop
     reporter = NodeReporter(options)
     io = NodeIO(directory, host: host, reporter: reporter)
-    peers = PeerManager(options, host: host)
+    peers = PeerManager(options, host: host, applier: applier)
     proposals = ProposalPipeline(options, host: host)
     subscriptions = CommitSubscriptions(host: host, io: io)
     pins = LogPins(host: host)
@@ -116,11 +116,15 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
         host: host, peers: peers, proposals: proposals, reporter: reporter, context: self),
       digester: ReplicaDigester(
         applier, host: host, peers: peers, subscriptions: subscriptions, pins: pins, context: self),
+      versions: VersionCoordinator(
+        applier, host: host, peers: peers, proposals: proposals, context: self),
       archiver: archiver)
   }
 
   private func run(_ member: OpenMember) {
     stage = .member(member)
+    member.versions.start(member)
+    member.openingPayload = member.openingEntries.noopPayload(of: applier.kind)
     member.archiver?.start(member)
     reporter.started(member.node, at: options.localAddress)
     leadership.publish(Leadership(term: member.node.term))

@@ -35,6 +35,7 @@ final class NodeReporter: @unchecked Sendable {
   private var reportedRoles: (term: Term, leader: NodeID?, roles: Set<RoleKind>) = (0, nil, [])
   /// The time at which to log the missing entries, or `nil` if the node is not waiting for any.
   private var missingEntriesTime: Duration?
+  private var reportedVersion = 1
   private var hasBeenReady = false
   /// The reason in the latest `node is not ready` message, until the node is ready again.
   private var reportedUnreadiness: Readiness.Reason?
@@ -60,6 +61,11 @@ final class NodeReporter: @unchecked Sendable {
   func recordApply(_ duration: Duration) { applyTimer.record(duration) }
 
   func scrubbed(bytes: Int) { metrics.scrubbedBytes.increment(by: bytes) }
+
+  func record(activeVersion version: Int) {
+    guard exchange(&reportedVersion, with: version) != version else { return }
+    logger.notice("version is active", metadata: ["version": "\(version)"])
+  }
 
   // MARK: Readiness
 

@@ -273,7 +273,7 @@ final class NodeStartup: @unchecked Sendable {
       let applied = try openStateMachine(of: opened, group: group)
       let opening = try firstEntries(of: opened)
       let member = makeMember(opened.start(applied: applied, seed: ~seed, at: now))
-      member.openingPayload = opening.noopPayload(of: applier.kind)
+      member.openingEntries = opening
       return (member, findings)
     } then: { [self] (member: OpenMember, findings: [Finding]) in
       for finding in findings {

@@ -28,7 +28,10 @@ final class OpenMember: @unchecked Sendable {
   let retention: RetentionEnforcer
   let comparisons: ComparisonCoordinator
   let digester: ReplicaDigester
+  let versions: VersionCoordinator
   let archiver: Archiver?
+  /// The control entries that become `Node.openingPayload` when the node starts to run.
+  var openingEntries: [ControlEntry] = []
   var scrubs = ScrubRequests()
   var damage = DamageTracker()
   /// The timer for `Node.deadline`.
@@ -41,7 +44,8 @@ final class OpenMember: @unchecked Sendable {
   init(
     _ node: consuming Node, applyScheduler: ApplyScheduler, snapshots: SnapshotCoordinator,
     membership: MembershipCoordinator, retention: RetentionEnforcer,
-    comparisons: ComparisonCoordinator, digester: ReplicaDigester, archiver: Archiver?
+    comparisons: ComparisonCoordinator, digester: ReplicaDigester, versions: VersionCoordinator,
+    archiver: Archiver?
   ) {
     stepper = Stepper(node: node)
     self.applyScheduler = applyScheduler
@@ -50,6 +54,7 @@ final class OpenMember: @unchecked Sendable {
     self.retention = retention
     self.comparisons = comparisons
     self.digester = digester
+    self.versions = versions
     self.archiver = archiver
   }
 

@@ -203,8 +203,9 @@ final class MembershipCoordinator: @unchecked Sendable {
   }
 
   /// Handles a handshake reply from the pending member's address. Proposes the membership change if
-  /// `peer` is the expected node, and fails the request if it has the wrong ID or incarnation.
-  func probeReached(_ peer: PeerIdentity) {
+  /// `peer` is the expected node, and fails the request if it has the wrong ID or incarnation, or
+  /// if its program is too old.
+  func probeReached(_ peer: PeerIdentity, supporting version: Int) {
     guard let pending else { return }
     let expected = pending.address
     guard peer.id == expected.id else {
@@ -219,8 +220,18 @@ final class MembershipCoordinator: @unchecked Sendable {
         "the node at \(expected.address) does not have the data directory of member \(peer.id); "
           + "give it an unused ID")
     }
+    let versionMin = member.versions.versionForNewMembers(member)
+    if let versionMin, version < versionMin {
+      return rejectPendingMember(
+        "node \(peer.id) supports only version \(version), but the cluster needs version "
+          + "\(versionMin); upgrade that node")
+    }
     self.pending = nil
     host.stopProbe()
+    guard versionMin != nil else {
+      return pending.reply.fail(
+        ReplicatedLogError(.notLeader, "this node is not a leader that has applied its log; retry"))
+    }
     propose(.change([pending.change(for: peer, in: members)]), pending.reply)
   }
 

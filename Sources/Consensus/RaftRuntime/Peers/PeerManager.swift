@@ -15,6 +15,7 @@ final class PeerManager: @unchecked Sendable {
   private let clientAddress: String?
   private let clusterName: ClusterName?
   private let usesNetwork: Bool
+  private let applier: Applier
   private var identity: PeerIdentity
   private(set) var acceptedGroup: UID?
   private var isListening = false
@@ -29,8 +30,9 @@ final class PeerManager: @unchecked Sendable {
   /// break the reference cycle.
   private var context: (any NodeContext)?
 
-  init(_ options: ReplicatedLogOptions, host: any NodeHost) {
+  init(_ options: ReplicatedLogOptions, host: any NodeHost, applier: Applier) {
     self.host = host
+    self.applier = applier
     localAddress = options.localAddress
     listenAddress = options.listenAddress ?? options.localAddress
     clientAddress = options.clientAddress
@@ -82,15 +84,18 @@ final class PeerManager: @unchecked Sendable {
     updateConnections()
   }
 
-  /// Returns the node's status, with the client addresses that the handshakes have supplied.
+  /// Returns the node's status, with the addresses and versions that the handshakes supplied.
   func status(of member: OpenMember) -> Status {
     var status = member.node.status
     for peer in status.members {
       let address = registry.clientAddress(of: peer.incarnation)
       status.clientAddresses[peer.id] = PeerAddress("\(peer.id)=\(address)")?.address
+      status.supportedVersions[peer.id] = registry.supportedVersion(of: peer.incarnation)
     }
     status.clientAddresses[status.id] = clientAddress
     status.differingReplicas = member.comparisons.verdict.differing
+    status.supportedVersions[status.id] = applier.supportedVersion
+    status.activeVersion = applier.activeVersion
     return status
   }
 
@@ -149,6 +154,7 @@ extension PeerManager: PeerDelegate {
       identity, address: localAddress?.address ?? "", clientAddress: clientAddress ?? "")
     hello.stateBytesMax = stateLimits.local
     hello.clusterName = clusterName
+    hello.supportedVersion = applier.supportedVersion
     if let member { hello.boots = member.node.boots }
     return hello
   }
@@ -206,7 +212,7 @@ extension PeerManager: PeerDelegate {
       member?.membership.probeFailed(error)
       throw error
     }
-    member?.membership.probeReached(hello.identity)
+    member?.membership.probeReached(hello.identity, supporting: hello.supportedVersion)
     try startup?.probeReached(hello.identity)
   }
 

@@ -15,6 +15,8 @@ public struct CommandBatch<Command: Sendable, Output>: RandomAccessCollection, S
     public let term: Term
   }
 
+  /// The active version for all commands in the batch. See `CommandContext.version`.
+  public let version: Int
   let elements: [Element]
   let makeCheckpoint: @Sendable ([Output]) throws -> Checkpoint
 

@@ -3,8 +3,8 @@ public import LogStorage
 
 /// Serializes the commands and outputs of a state machine.
 ///
-/// A node halts at a command that it cannot decode, so upgrade all nodes before proposing a new
-/// kind of command.
+/// A node halts at a command that it cannot decode, so give a new kind of command a version; see
+/// `StateMachineProtocol.requiredVersion(for:)`.
 public struct CommandCodec<Command, Output>: Sendable {
   package let command: LogCodec<Command>
   let output: LogCodec<Output>?

@@ -7,13 +7,17 @@ public struct CommandContext: Hashable, Sendable {
   public let index: LogIndex
   /// The term of the leader that appended the command.
   public let term: Term
+  /// The active version. A command must have the same effect as in the program that introduced
+  /// this version, because other nodes may still run that program.
+  public let version: Int
   /// False if this node discards the output, so that a placeholder suffices. The value differs
   /// between nodes and must not affect the replicated state.
   package var needsOutput = true
 
   /// Creates a context, for example to unit-test a state machine without a cluster.
-  public init(index: LogIndex, term: Term = 1) {
+  public init(index: LogIndex, term: Term = 1, version: Int = 1) {
     self.index = index
     self.term = term
+    self.version = version
   }
 }

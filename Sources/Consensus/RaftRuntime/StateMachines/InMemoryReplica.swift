@@ -8,6 +8,7 @@ package import LogStorage
 /// machine's data.
 package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unchecked Sendable {
   private var machine: Machine
+  package let supportedVersion = Machine.supportedVersion
   package var control = ControlState()
   private var keys = IdempotencyTable()
   private let codec: CommandCodec<Machine.Command, Machine.Output>
@@ -26,13 +27,12 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
 
   package var kind: ReplicaKind { .inMemory }
   package var hasInitialState: Bool { !(Machine.self is any InitiallyEmpty.Type) }
-  package var supportedVersion: Int { Machine.supportedVersion }
   package var timestamping: (any LeaderTimestamped.Type)? {
     Machine.self as? any LeaderTimestamped.Type
   }
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
-    var context = CommandContext(index: entry.index, term: entry.term)
+    var context = CommandContext(index: entry.index, term: entry.term, version: control.version)
     if CommandEnvelope.hasMagic(entry.payload) {
       return try apply(CommandEnvelope(decoding: entry.payload), context, for: proposer)
     }
@@ -57,6 +57,8 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
     if hasKey { keys.update(keys.changes(caching: [try? codec.output?.encode(output)])) }
     unsafe proposer?.succeed(unchecked: output)
   }
+
+  package func migrate(after index: LogIndex) throws { try machine.migrate(to: control.version) }
 
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
 

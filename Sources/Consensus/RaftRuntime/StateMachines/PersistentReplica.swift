@@ -38,6 +38,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private let executor: BlockingExecutor
   private let observer: OutputObserver?
   private var group = UID(high: 0, low: 0)
+  package let supportedVersion = Machine.supportedVersion
   package var control = ControlState()
   private var keys = IdempotencyTable()
   private var firstRetained: LogIndex?
@@ -58,7 +59,6 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   package var kind: ReplicaKind { .persistent }
-  package var supportedVersion: Int { Machine.supportedVersion }
 
   package var hasInitialState: Bool { true }
 
@@ -145,6 +145,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       (try await machine.lastCheckpoint(), try await machine.firstRetainedIndex())
     }
     guard let stored = try checkpoint?.decode() else { return nil }
+    try requireSupport(for: stored.control.version, of: "database")
     (control, keys, self.firstRetained) = (stored.control, stored.keys, firstRetained)
     return (stored.group, stored.index)
   }
@@ -182,6 +183,18 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     }
   }
 
+  package func migrate(after index: LogIndex) throws {
+    let version = control.version
+    let checkpoint = Checkpoint(
+      group: group, index: index, control: control, keyCount: keys.insertedCount, records: [])
+    try executor.run { [machine] in try await machine.migrate(to: version, checkpoint: checkpoint) }
+    // Without its checkpoint, the migration would run again after a restart.
+    guard try loadCheckpoint()?.index == index, control.version == version else {
+      control.version = version
+      throw StateError(description: "migrate(to:checkpoint:) did not save its checkpoint")
+    }
+  }
+
   package func abandonBatch(after error: any Error) {
     let abandoned = exchange(&pending, with: Pending())
     for waiter in abandoned.proposers.map(\.waiter) + abandoned.duplicates.map(\.waiter) {
@@ -191,7 +204,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   private func commit(through index: LogIndex) throws -> [Machine.Output] {
     transaction.withLock { $0 = Transaction(index: index, control: control, keys: keys) }
-    let batch = Batch(elements: pending.commands) { [self, keyed = pending.keyed] outputs in
+    let batch = Batch(version: control.version, elements: pending.commands) {
+      [self, keyed = pending.keyed] outputs in
       try checkpoint(at: index, caching: keyed.map { try? codec.output?.encode(outputs[$0]) })
     }
     let outputs: [Machine.Output]

@@ -8,8 +8,8 @@ public import LogStorage
 /// the effects of each batch. After a restart, the node continues from that checkpoint, so each
 /// command takes effect exactly once.
 ///
-/// Like a `StateMachine`, it must be deterministic, and only `apply` and `restore` may change the
-/// database.
+/// Like a `StateMachine`, it must be deterministic, and only `apply`, `migrate` and `restore` may
+/// change the database.
 ///
 /// The node calls one of these methods at a time, in a task on a dedicated thread, so they may
 /// block. They must not wait for requests to the node. A shutdown waits for the current call. Reads
@@ -44,6 +44,16 @@ public protocol PersistentStateMachine<Command, Output>: StateMachineProtocol, S
   /// - Returns: One output for each command, in order.
   /// - Throws: Any error, to halt this node. Report an invalid command in its output instead.
   func apply(_ batch: CommandBatch<Command, Output>) async throws -> [Output]
+
+  /// Converts the database from the previous version and saves `checkpoint`, in one transaction.
+  ///
+  /// The default only saves the checkpoint. See `StateMachine.migrate(to:)`.
+  ///
+  /// - Parameters:
+  ///   - version: The version that becomes active, from 2.
+  ///   - checkpoint: The rows to insert or replace.
+  /// - Throws: Any error, to halt this node. The migration runs again after a restart.
+  func migrate(to version: Int, checkpoint: Checkpoint) async throws
 
   /// Captures the database, including the checkpoint rows, for a snapshot.
   ///
@@ -80,6 +90,15 @@ public protocol PersistentStateMachine<Command, Output>: StateMachineProtocol, S
 }
 
 extension PersistentStateMachine {
+  /// Saves the checkpoint by applying an empty batch.
+  ///
+  /// - Parameters:
+  ///   - version: The version that becomes active.
+  ///   - checkpoint: The rows to insert or replace.
+  public func migrate(to version: Int, checkpoint: Checkpoint) async throws {
+    _ = try await apply(CommandBatch(version: version, elements: []) { _ in checkpoint })
+  }
+
   /// Returns `nil`, so the log is compacted after each snapshot.
   public func firstRetainedIndex() async throws -> LogIndex? { nil }
 

@@ -10,9 +10,21 @@ public protocol StateMachineProtocol: SendableMetatype {
   /// The result of a command, which `ReplicatedStateMachine.perform` returns to its caller.
   associatedtype Output: Sendable
 
-  /// The highest version of the state and its commands that this program supports, from 1. The
-  /// default is 1.
+  /// The highest version of the state and its commands that this program supports, from 1 through
+  /// 10,000. The default is 1.
+  ///
+  /// Add 1 in a release that changes the state, adds a command or changes the effect of one. The
+  /// cluster activates a version once all members are running and support it. A program that does
+  /// not support the active version stops with an error.
   static var supportedVersion: Int { get }
+
+  /// Returns the version that introduced a command. The default is 1.
+  ///
+  /// Until that version is active, `ReplicatedStateMachine.perform` rejects the command with
+  /// `inactiveVersion`.
+  ///
+  /// - Parameter command: The command that is about to be proposed.
+  static func requiredVersion(for command: Command) -> Int
 
   /// Returns whether a command only deletes data or releases retained commands.
   ///
@@ -26,6 +38,11 @@ public protocol StateMachineProtocol: SendableMetatype {
 extension StateMachineProtocol {
   /// Always 1.
   public static var supportedVersion: Int { 1 }
+
+  /// Always 1.
+  ///
+  /// - Parameter command: The command that is about to be proposed.
+  public static func requiredVersion(for command: Command) -> Int { 1 }
 
   /// Always `false`, so every command is rejected while the disks are full.
   ///
@@ -71,6 +88,16 @@ public protocol StateMachine<Command, Output>: StateMachineProtocol {
   ///   once the cause is fixed.
   mutating func apply(_ command: Command, context: CommandContext) throws -> Output
 
+  /// Converts the state from the previous version. The default does nothing.
+  ///
+  /// Every replica calls this method at the same point in the log, once for each version and in
+  /// order. The initial state has version 1, so a new cluster runs the migrations too. Like `apply`,
+  /// a migration must be deterministic.
+  ///
+  /// - Parameter version: The version that becomes active, from 2.
+  /// - Throws: Any error, to halt this node. The migration runs again after a restart.
+  mutating func migrate(to version: Int) throws
+
   /// Captures the current state for a snapshot.
   ///
   /// No commands are applied during this call, so make only a cheap copy, such as a copy-on-write
@@ -107,6 +134,11 @@ public protocol StateMachine<Command, Output>: StateMachineProtocol {
 }
 
 extension StateMachine {
+  /// Does nothing.
+  ///
+  /// - Parameter version: The version that becomes active.
+  public mutating func migrate(to version: Int) throws {}
+
   /// Always `nil`, so the log is compacted after each snapshot.
   public var firstRetainedIndex: LogIndex? { nil }
 

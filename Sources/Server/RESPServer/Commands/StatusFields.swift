@@ -30,6 +30,7 @@ package struct StatusFields: Sendable {
     add("durable", status.durable)
     add("intact", yes: status.lossRecord == nil)
     add("snapshot", status.snapshot?.index ?? 0)
+    add("active_version", status.activeVersion)
     add("members", status.members.count)
     add("client", status.clientAddresses[status.id])
     add("leader_client", status.leader.flatMap { status.clientAddresses[$0] })
@@ -43,6 +44,7 @@ package struct StatusFields: Sendable {
         if let file = peer.transfer { fields.append("file=\(file.received)/\(file.bytes)") }
       }
       if let client = status.clientAddresses[member.id] { fields.append("client=\(client)") }
+      if let version = status.supportedVersions[member.id] { fields.append("version=\(version)") }
       add("member\(member.id)", fields.joined(separator: ","))
     }
   }

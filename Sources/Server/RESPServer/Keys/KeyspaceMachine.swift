@@ -17,6 +17,10 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     package var replies: [PendingReply]
   }
 
+  /// A release that adds a command or changes the effect of one must raise this version. Until it
+  /// is active, the server must reject that command or keep its old effect.
+  package static let supportedVersion = 1
+
   /// Every current and future type of server entry starts with this prefix, a letter and a colon.
   private static let reservedPrefix = Bytes("\nK")
 

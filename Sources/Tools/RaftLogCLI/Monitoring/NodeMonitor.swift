@@ -56,11 +56,13 @@ package struct NodeMonitor: Sendable {
     json.field("last", status.last.index)
     json.field("snapshot", status.snapshot?.index)
     json.field("hasLossRecord", status.lossRecord != nil)
+    json.field("activeVersion", status.activeVersion)
     json.objects("members", status.configuration.configuration.members) { json, member in
       let peer = status.peers.first { $0.id == member.id }
       json.field("id", member.id)
       json.field("address", member.address)
       json.field("clientAddress", status.clientAddresses[member.id])
+      json.field("supportedVersion", status.supportedVersions[member.id])
       json.field("suffrage", "\(member.suffrage)")
       json.field("state", peer?.state.rawValue)
       json.field("isUnresponsive", peer?.isResponsive == false)
