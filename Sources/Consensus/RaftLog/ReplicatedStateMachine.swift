@@ -72,6 +72,20 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   public func perform(
     _ command: Machine.Command, idempotencyKey: String? = nil, fence: Term? = nil
   ) async throws(ReplicatedLogError) -> Machine.Output {
+    try await performReturningIndex(command, idempotencyKey: idempotencyKey, fence: fence).output
+  }
+
+  /// Performs a command like `perform`, and also returns its index.
+  ///
+  /// A read on any node reflects the command if it passes the index to
+  /// `ReadConsistency.applied(through:)`.
+  ///
+  /// - Returns: The output and the `CommandContext.index` of the command. For a repeated idempotency
+  ///   key, both are those of the original command.
+  /// - Throws: The errors of `perform`.
+  public func performReturningIndex(
+    _ command: Machine.Command, idempotencyKey: String? = nil, fence: Term? = nil
+  ) async throws(ReplicatedLogError) -> (output: Machine.Output, index: LogIndex) {
     try await request("perform") { (runtime) throws(ReplicatedLogError) in
       let payload = try payload(for: command, key: idempotencyKey)
       let freesSpace = Machine.freesSpace(command)
@@ -84,9 +98,11 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
       while true {
         do throws(ReplicatedLogError) {
           if uncertain != nil { try await runtime.waitForRetry() }
-          return try await Promise.awaiting { reply in
-            perform(payload: payload, fence: fence, freesSpace: freesSpace) { reply.complete($0) }
-          }
+          let reply = Promise<Machine.Output, ReplicatedLogError>()
+          let waiter = ProposalWaiter<Machine.Output> { reply.complete($0) }
+          unsafe runtime.perform(
+            payload, options: ProposalOptions(fence: fence, freesSpace: freesSpace), for: waiter)
+          return (try await reply.value(), waiter.commandIndex)
         } catch {
           guard error.code != .cancelled, !error.isOutputEvicted else { throw error }
           guard error.mayHaveTakenEffect else { throw uncertain ?? error }
@@ -187,12 +203,43 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
 
   /// Calls `body` on the state machine's lane once the state is recent enough.
   private func withMachine<Value: Sendable>(
-    _ consistency: ReadConsistency, _ body: @escaping @Sendable (Machine) -> Value
+    _ consistency: ReadConsistency, span: String? = "read",
+    _ body: @escaping @Sendable (Machine) -> Value
   ) async throws(ReplicatedLogError) -> Value {
-    try await request("read") { (runtime) throws(ReplicatedLogError) in
-      try await runtime.waitingForLeader(isForwarded: true) { reply in
-        unsafe runtime.read(ReadWaiter<Machine> { reply.complete($0.map(body)) }, consistency)
+    try await request(span) { (runtime) throws(ReplicatedLogError) in
+      try await unsafe runtime.read(consistency) { reply in
+        ReadWaiter<Machine> { reply.complete($0.map(body)) }
       }
+    }
+  }
+
+  // MARK: Observation
+
+  /// Observes the state in memory, on any node.
+  ///
+  ///     for try await total in counter.observe({ $0.value }) { print(total) }
+  ///
+  /// - Parameter body: Extracts a value from the state. As with `read`, no commands are applied
+  ///   until it returns.
+  /// - Returns: The current local value, followed by the newest value after each applied batch.
+  public func observe<Value: Sendable>(_ body: @escaping @Sendable (Machine) throws -> Value)
+    -> StateUpdates<Value> where Machine: StateMachine
+  {
+    StateUpdates(node: self) { [self] () async throws(ReplicatedLogError) in
+      try await withMachine(.local, span: nil) { machine in Result { try body(machine) } }
+    }
+  }
+
+  /// Observes the database, on any node.
+  ///
+  /// - Parameter body: Queries the database, while the node continues to apply commands.
+  /// - Returns: The current local value, followed by the newest value after each applied batch.
+  public func observe<Value: Sendable>(_ body: @escaping @Sendable (Machine) async throws -> Value)
+    -> StateUpdates<Value> where Machine: PersistentStateMachine
+  {
+    StateUpdates(node: self) { [self] () async throws(ReplicatedLogError) in
+      let machine = try await withMachine(.local, span: nil) { $0 }
+      do { return .success(try await body(machine)) } catch { return .failure(error) }
     }
   }
 

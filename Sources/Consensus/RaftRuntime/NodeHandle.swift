@@ -85,7 +85,16 @@ package final class NodeHandle: Sendable {
 
   /// Releases the threads and files of a node that has stopped.
   package func shutdown() async {
+    // A call of the state machine cannot be interrupted. The event loop has no timers any more.
+    let reminder = Task<Void, any Error> { [host, reporter = loop.reporter] in
+      try await Task.sleep(for: .seconds(1))
+      while true {
+        if host.progress(of: .stateMachine) != nil { reporter.waitingForStateMachine() }
+        try await Task.sleep(for: .seconds(10))
+      }
+    }
     await host.shutdown()
+    reminder.cancel()
     loop.io.closeFiles()
   }
 
@@ -151,11 +160,30 @@ package final class NodeHandle: Sendable {
   /// Reads the local state, which may be stale. `waiter` must have the same type as for `read`.
   @unsafe package func readLocally(_ waiter: AnyReadWaiter) { dispatcher.readLocally(waiter) }
 
-  /// Attempts a read with the given consistency. `waiter` must have the same type as for `read`.
-  @unsafe package func read(_ waiter: AnyReadWaiter, _ consistency: ReadConsistency) {
-    switch consistency {
-    case .linearizable: dispatcher.read(waiter)
-    case .local: dispatcher.readCommitted(waiter)
+  /// Reads with the given consistency, and waits for a leader if it needs one. For each attempt,
+  /// `waiter` returns a waiter that completes the promise, and has the same type as for `read`.
+  @unsafe package func read<Value: Sendable>(
+    _ consistency: ReadConsistency, waiter: (Promise<Value, ReplicatedLogError>) -> AnyReadWaiter
+  ) async throws(ReplicatedLogError) -> Value {
+    if case .applied(let index) = consistency {
+      _ = try await waitUntilReadable(index, timeout: leaderTimeout)
+    }
+    return try await waitingForLeader(isForwarded: true) { reply in
+      switch consistency {
+      case .linearizable: dispatcher.read(waiter(reply))
+      case .local, .applied: dispatcher.readCommitted(waiter(reply))
+      }
+    }
+  }
+
+  /// Waits until a local read reflects the entry at `index`, and returns the last entry that such a
+  /// read reflects. Without a timeout, only a removal or a shutdown of the node ends the wait early.
+  package func waitUntilReadable(_ index: LogIndex, timeout: Duration?)
+    async throws(ReplicatedLogError) -> LogIndex
+  {
+    let deadline = timeout.map { host.now + $0 }
+    return try await onLoop { loop, reply in
+      loop.indexWaiters.add(.init(index: index, deadline: deadline, reply: reply), context: loop)
     }
   }
 
@@ -163,7 +191,7 @@ package final class NodeHandle: Sendable {
   package func appliedState(_ consistency: ReadConsistency) async throws(ReplicatedLogError)
     -> AppliedState
   {
-    try await waitingForLeader(isForwarded: true) { unsafe read(SummaryWaiter($0), consistency) }
+    try await unsafe read(consistency) { SummaryWaiter($0) }
   }
 
   /// Makes one attempt at a linearizable read, without waiting for a leader.

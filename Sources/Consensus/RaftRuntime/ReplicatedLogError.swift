@@ -41,6 +41,8 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     public static let trimmed = Code(description: "trimmed")
     /// A read position is beyond the cluster's commit index, so it did not come from this log.
     public static let outOfRange = Code(description: "outOfRange")
+    /// A read waited in vain for the entry at `index`; see `ReadConsistency.applied(through:)`.
+    public static let indexNotReached = Code(description: "indexNotReached")
     /// The node was stopped or has failed. If it failed, `ClusterNode.run()` throws the cause.
     public static let stopped = Code(description: "stopped")
     /// A disk is full or has failed, stored entries are corrupt, or a snapshot could not be taken.
@@ -90,7 +92,8 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   public var lastIndex: LogIndex? { fields.lastIndex }
   /// The index from which entries can still be read, if the code is `trimmed`.
   public var firstIndex: LogIndex? { fields.firstIndex }
-  /// The index of the entry concerned, if the code is `unknownOutput` or decoding failed.
+  /// The index of the entry concerned, if the code is `unknownOutput` or `indexNotReached`, or if
+  /// decoding failed.
   public var index: LogIndex? { fields.index }
   /// The reason that the node failed, if it has stopped and `run()` throws a `NodeError`.
   public var nodeError: NodeError? { fields.nodeError }
@@ -179,6 +182,14 @@ extension ReplicatedLogError {
         + "cached; the command was not applied again", index: index)
     error.fields.isOutputEvicted = true
     return error
+  }
+
+  static func indexNotReached(_ index: LogIndex, last: LogIndex) -> ReplicatedLogError {
+    ReplicatedLogError(
+      .indexNotReached,
+      "this node has the committed entries through \(last), and entry \(index) did not arrive in "
+        + "time; retry, use a linearizable read, or check that the index is from this cluster",
+      index: index)
   }
 
   static let notReplicating = ReplicatedLogError(

@@ -74,6 +74,22 @@ final class GuideTests: Sendable {
     #expect(available == 9 && possiblyStale == 9 && deadlines.count == 1)
   }
 
+  @Test func readsAndObserversSeeTheWrite() async throws {
+    var configuration = configuration
+    configuration.clusterName = "orders-7"
+    let inventory = ReplicatedStateMachine(Inventory(), codec: .json, configuration: configuration)
+    try await inventory.withRunning {
+      let (_, index) = try await inventory.performReturningIndex(.restock(count: 1))
+      let available = try await inventory.read(consistency: .applied(through: index)) {
+        $0.available
+      }
+      #expect(available == 1)
+      for try await available in inventory.observe({ $0.available }) {
+        if available > 0 { break }
+      }
+    }
+  }
+
   @Test func repeatedKeyReturnsTheOriginalOutput() async throws {
     let inventory = ReplicatedStateMachine(Inventory(), codec: .json, configuration: configuration)
     try await inventory.withRunning {

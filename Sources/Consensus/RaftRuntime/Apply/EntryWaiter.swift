@@ -32,6 +32,11 @@ package class EntryWaiter: @unchecked Sendable {
 
 /// A `ProposalWaiter` whose output type is erased.
 package class AnyProposalWaiter: EntryWaiter, @unchecked Sendable {
+  /// The index at which the command was applied, if the entry only repeats its idempotency key.
+  final var originalIndex: LogIndex?
+  /// The index at which the command took effect. Read it only after the waiter has succeeded.
+  package final var commandIndex: LogIndex { originalIndex ?? index }
+
   /// Completes the waiter, which must be a `ProposalWaiter<Output>`.
   ///
   /// This method is never inlined, so that entries without a proposer do not pay for the lookup of

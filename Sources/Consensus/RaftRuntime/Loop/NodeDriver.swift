@@ -23,13 +23,14 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   let pins: LogPins
   let monitor: ReadinessMonitor
   let waiters = LaneWaiters()
+  let indexWaiters: IndexWaiters
 
   private let options: ReplicatedLogOptions
   private let host: any NodeHost
   private let applier: Applier
   let io: NodeIO
   let peers: PeerManager
-  private let reporter: NodeReporter
+  let reporter: NodeReporter
   private let leadership: LeadershipPublisher
   /// The index that a new leader must apply before it is published as ready.
   private var leaderReadyIndex: LogIndex?
@@ -67,6 +68,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     pins = LogPins(host: host)
     monitor = ReadinessMonitor(
       options, host: host, io: io, applier: applier, proposals: proposals, peers: peers)
+    indexWaiters = IndexWaiters(host: host, monitor: monitor)
   }
 
   // MARK: Startup
@@ -228,6 +230,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       leadership.publish(Leadership(term: member.node.term, leader: options.id, isLeader: true))
     }
     subscriptions.resumeSubscribers(of: member, context: self)
+    indexWaiters.resume(for: member)
     proposals.proposeReadyBatches(context: self)
     host.flush()
     scheduleDeadline(member)
@@ -429,6 +432,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     peers.shutdown()
     proposals.shutdown(haltReason)
     subscriptions.shutdown()
+    indexWaiters.shutdown()
     if let member = previous.member {
       member.isStopped = true
       member.snapshots.shutdown()

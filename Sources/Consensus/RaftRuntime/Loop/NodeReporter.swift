@@ -89,6 +89,13 @@ final class NodeReporter: @unchecked Sendable {
     logger.warning("waiting for a file descriptor", metadata: ["error": "\(error)"])
   }
 
+  /// Thread-safe.
+  func waitingForStateMachine() {
+    logger.warning(
+      "shutdown is waiting for the state machine",
+      metadata: ["remedy": "unblock its call, or kill the process, which loses no committed entry"])
+  }
+
   // MARK: Startup
 
   func waitingForInitialMembers(_ missing: [NodeID]) {

@@ -116,7 +116,7 @@ extension Promise where Failure == ReplicatedLogError {
   }
 
   /// Waits for the result. Cancelling the task fails the promise with `cancelled`.
-  func value() async throws(ReplicatedLogError) -> Value {
+  package func value() async throws(ReplicatedLogError) -> Value {
     let outcome = await withTaskCancellationHandler {
       await result()
     } onCancel: {

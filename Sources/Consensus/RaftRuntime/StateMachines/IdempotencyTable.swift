@@ -148,6 +148,7 @@ extension IdempotencyTable.Record {
     guard let output, let codec,
       case .success(let value) = Result(catching: { try codec.decode(output) })
     else { return proposer.fail(.outputNotCached(at: index)) }
+    proposer.originalIndex = index
     unsafe proposer.succeed(unchecked: value)
   }
 }

@@ -1,0 +1,66 @@
+import ServiceLifecycle
+
+/// A value that is derived from a node's state: its current value, and then its newest value after
+/// the node has applied more entries. Create it with `ReplicatedStateMachine.observe`.
+///
+/// Each element is a local read that starts only when the consumer asks for it. Nothing is buffered,
+/// so a slow consumer skips values and never delays the node. Values can repeat, because not every
+/// entry changes them.
+///
+/// The sequence waits through elections, partitions and stalls, which `ClusterNode.readiness()`
+/// reports. It ends when the node stops or the task's service shuts down gracefully. It throws the
+/// errors of its closure, and `ReplicatedLogError` if the node fails or is removed from the cluster,
+/// or if the task is cancelled.
+public struct StateUpdates<Value: Sendable>: AsyncSequence, Sendable {
+  let node: ClusterNode
+  /// Reads the local state. The result holds the closure's error, which must not cause a retry.
+  let read: @Sendable () async throws(ReplicatedLogError) -> Result<Value, any Error>
+
+  /// Creates an independent iterator.
+  public func makeAsyncIterator() -> Iterator { Iterator(updates: self) }
+
+  /// Returns a value that reflects the entry at `index`, and the last index that it surely reflects.
+  private func value(reflecting index: LogIndex) async throws(ReplicatedLogError)
+    -> (index: LogIndex, value: Result<Value, any Error>)
+  {
+    while true {
+      do throws(ReplicatedLogError) {
+        let readable = try await node.request(nil) { (runtime) throws(ReplicatedLogError) in
+          try await runtime.waitUntilReadable(index, timeout: nil)
+        }
+        return (readable, try await read())
+      } catch {
+        guard error.code == .notLeader, !error.isFromRemovedNode else { throw error }
+        try? await node.preparedRuntime.waitForRetry()
+      }
+    }
+  }
+
+  /// An iterator over the values.
+  public struct Iterator: AsyncIteratorProtocol {
+    fileprivate let updates: StateUpdates
+    /// The first entry that the previous value may not have reflected.
+    fileprivate var nextIndex: LogIndex = 0
+
+    /// Waits for the next value, or returns `nil` at the end of the sequence.
+    public mutating func next(isolation actor: isolated (any Actor)? = #isolation) async throws
+      -> Value?
+    {
+      guard !Task.isShuttingDownGracefully else { return nil }
+      let next: (index: LogIndex, value: Result<Value, any Error>)
+      do {
+        next = try await cancelWhenGracefulShutdown { [updates, nextIndex] in
+          try await updates.value(reflecting: nextIndex)
+        }
+      } catch {
+        let isStopped = (error as? ReplicatedLogError)?.code == .stopped
+        if isStopped, case .success? = updates.node.outcome { return nil }
+        if Task.isShuttingDownGracefully { return nil }
+        throw error
+      }
+      nextIndex = next.index + 1
+      // A shutdown may have cancelled the closure's query.
+      return Task.isShuttingDownGracefully ? nil : try next.value.get()
+    }
+  }
+}
