@@ -37,7 +37,7 @@ public struct StateUpdates<Value: Sendable>: AsyncSequence, Sendable {
   }
 
   /// An iterator over the values.
-  public struct Iterator: AsyncIteratorProtocol {
+  public struct Iterator: AsyncIteratorProtocol, Sendable {
     fileprivate let updates: StateUpdates
     /// The first entry that the previous value may not have reflected.
     fileprivate var nextIndex: LogIndex = 0

@@ -46,6 +46,21 @@ def test_dry_run_reports_where_the_loss_starts_and_changes_nothing(survivor):
     assert survivor.log.fingerprint() == before
 
 
+def test_cluster_name_is_checked_and_survives_recovery(cluster):
+    node = cluster.start("--cluster-name", "shard 1", size=1)[1]
+    write(node, "key", 1)
+    node.kill()
+    assert "--cluster-name 'shard 1'" in recover_quorum(node, "--into", "same").stdout
+    recover_quorum(node, "--into", "renamed", "--cluster-name", "other")
+    for directory, name in (node.log, "shard 1"), ("same", "shard 1"), ("renamed", "other"):
+        assert walinspect("stat", "--json", directory).records[0]["clusterName"] == name
+    before = node.log.fingerprint()
+    serve = ["serve", "--id", 1, "--data", node.log, "--peers", node.member]
+    for options in [], ["--cluster-name", "shard 2"]:
+        assert '"shard 1"' in raftlog(*serve, *options, status=Exit.INCOMPATIBLE).stderr
+    assert node.log.fingerprint() == before
+
+
 def test_recovery_rejects_existing_destination(cluster, survivor):
     result = recover_quorum(survivor, "--into", cluster[2].log, status=Exit.USAGE)
     assert str(cluster[2].log) in result.stderr

@@ -137,6 +137,23 @@ extension RuntimeCluster {
     }
   }
 
+  /// Stalls the state machine of a new node, if it has started and has not heard from a leader. Until
+  /// the stall ends, no node may count it as a voter.
+  private func stallBeforeFirstEntry(_ id: NodeID) async {
+    let (node, host) = (nodes[id], nodes.host(of: id))
+    await tasks.sleep(for: .milliseconds(100))
+    guard (try? await node.status())?.term == 0 else { return }
+    host.stall(.stateMachine, until: world.now + 1_000_000_000)
+    startTask("promotion check") { [self] in
+      await tasks.sleep(for: .milliseconds(990))
+      for other in nodes.nodes where host.isUp {
+        let suffrage = (try? await nodes[other].status())?.members.first { $0.id == id }?.suffrage
+        if suffrage == .joining { oracle.count(.delayedPromotion) }
+        if suffrage?.votes == true { oracle.recordViolation("node \(id) votes before it applies") }
+      }
+    }
+  }
+
   /// Requests a random membership change, which either adds a node, or promotes, removes or
   /// replaces `node`. Removed nodes keep running and receiving requests.
   private func changeMembers(_ node: NodeID, _ random: inout SplitMix64) throws {
@@ -148,7 +165,9 @@ extension RuntimeCluster {
       didStart(added)
     }
     if choice == 1 || choice > 3 { oracle.departingNodes.insert(node) }
-    request(.membershipChange) { [added, address = nodes.address(of: added)] in
+    let stallsNewNode = choice < 2 && added > plan.nodes && random.oneIn(2)
+    request(.membershipChange) { [self, added, address = nodes.address(of: added)] in
+      if stallsNewNode { await stallBeforeFirstEntry(added) }
       switch choice {
       case 0: try await log.add(added, at: address)
       case 1: try await log.add(added, at: address, replacing: node)

@@ -10,7 +10,8 @@ where Machine.Command == [Int], Machine.Output == Int {
 
   private let programs: Programs
   private let create: (NodeConfiguration) -> Node
-  private let readRegisters: (Node, ReadConsistency) async throws -> Registers
+  let readRegisters: (Node, ReadConsistency) async throws -> Registers
+  let observeRegisters: (Node) -> StateUpdates<Registers>
   private let origin = Origin()
 
   /// The `Registers.origin` that every read must see, once it is known.
@@ -25,6 +26,7 @@ where Machine.Command == [Int], Machine.Output == Int {
       return Node(initial, codec: Registers.codec, configuration: $0)
     }
     readRegisters = { try await $0.read(consistency: $1) { $0 } }
+    observeRegisters = { $0.observe { $0 } }
   }
 
   /// Keeps a database for each node. A restart undoes some of its transactions, or all of them. A
@@ -43,6 +45,7 @@ where Machine.Command == [Int], Machine.Output == Int {
       return Node(database, codec: Registers.codec, configuration: configuration)
     }
     readRegisters = { try await $0.read(consistency: $1) { $0.registers } }
+    observeRegisters = { $0.observe { $0.registers } }
   }
 
   /// Reads a node, and checks that its state descends from the cluster's initial state.
@@ -67,6 +70,7 @@ where Machine.Command == [Int], Machine.Output == Int {
   }
 
   func runClient(on cluster: RuntimeCluster<Self>, _ random: inout SplitMix64) async {
+    if random.oneIn(8) { return await followWrite(on: cluster, &random) }
     if random.oneIn(2) { return await writeWithRetries(on: cluster, &random) }
     let (node, oracle) = (cluster.nodes[cluster.randomNode(&random)], cluster.oracle)
     let calls = (0...random.next(below: 5)).map { _ in oracle.beginRandomCall(&random) }

@@ -139,6 +139,20 @@ import Tracing
     try await running
   }
 
+  @Test func gracefulShutdownEndsObservers() async throws {
+    let node = Sum.node(configuration)
+    let (received, continuation) = AsyncStream.makeStream(of: Int.self)
+    let observer = Consumer {
+      for try await value in node.observe({ $0.value }) { continuation.yield(value) }
+    }
+    let group = ServiceGroup(services: [node, observer], logger: configuration.logger)
+    async let running: Void = group.run()
+    try await node.perform(3)
+    #expect(await received.contains(3))
+    await group.triggerGracefulShutdown()
+    try await running
+  }
+
   @Test func serviceGroupReportsTheFailureOfTheNode() async throws {
     let occupant = try await ServerBootstrap(group: .singletonMultiThreadedEventLoopGroup)
       .bind(host: "127.0.0.1", port: 0).get()

@@ -1,4 +1,5 @@
 import CoreMetrics
+import Dispatch
 import Logging
 import RaftLogTesting
 import TestSupport
@@ -55,6 +56,24 @@ import Testing
     try await node.withRunning { _ = try await node.perform(1) }
     #expect(!counter.increments.all.isEmpty)
     #expect(!handler.messages.all.contains("node started"))
+  }
+
+  @Test func shutdownReportsABlockedStateMachine() async throws {
+    var configuration = NodeConfiguration.forTests(directory.path)
+    configuration.logger = logger
+    let (node, gate) = (Sum.node(configuration), DispatchSemaphore(value: 0))
+    async let running: Void = node.run()
+    try await node.perform(1)
+    async let blocked: Void = node.read { _ in
+      node.stop()
+      gate.wait()
+    }
+    while !handler.messages.all.contains("shutdown is waiting for the state machine") {
+      try await Task.sleep(for: .milliseconds(10))
+    }
+    gate.signal()
+    _ = try? await blocked
+    try await running
   }
 
   @Test func joiningRemovedAndQuorumlessNodesFallSilent() async throws {
