@@ -80,8 +80,8 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   /// A read on any node reflects the command if it passes the index to
   /// `ReadConsistency.applied(through:)`.
   ///
-  /// - Returns: The output and the `CommandContext.index` of the command. For a repeated idempotency
-  ///   key, both are those of the original command.
+  /// - Returns: The output and the `CommandContext.index` of the command. For a repeated
+  ///   idempotency key, both are those of the original command.
   /// - Throws: The errors of `perform`.
   public func performReturningIndex(
     _ command: Machine.Command, idempotencyKey: String? = nil, fence: Term? = nil

@@ -3,14 +3,14 @@ import ServiceLifecycle
 /// A value that is derived from a node's state: its current value, and then its newest value after
 /// the node has applied more entries. Create it with `ReplicatedStateMachine.observe`.
 ///
-/// Each element is a local read that starts only when the consumer asks for it. Nothing is buffered,
-/// so a slow consumer skips values and never delays the node. Values can repeat, because not every
-/// entry changes them.
+/// Each element is a local read that starts only when the consumer asks for it. Nothing is
+/// buffered, so a slow consumer skips values and never delays the node. Values can repeat, because
+/// not every entry changes them.
 ///
 /// The sequence waits through elections, partitions and stalls, which `ClusterNode.readiness()`
 /// reports. It ends when the node stops or the task's service shuts down gracefully. It throws the
-/// errors of its closure, and `ReplicatedLogError` if the node fails or is removed from the cluster,
-/// or if the task is cancelled.
+/// errors of its closure, and `ReplicatedLogError` if the node fails or is removed from the
+/// cluster, or if the task is cancelled.
 public struct StateUpdates<Value: Sendable>: AsyncSequence, Sendable {
   let node: ClusterNode
   /// Reads the local state. The result holds the closure's error, which must not cause a retry.
@@ -19,7 +19,8 @@ public struct StateUpdates<Value: Sendable>: AsyncSequence, Sendable {
   /// Creates an independent iterator.
   public func makeAsyncIterator() -> Iterator { Iterator(updates: self) }
 
-  /// Returns a value that reflects the entry at `index`, and the last index that it surely reflects.
+  /// Returns a value that reflects the entry at `index`, and the last index that it surely
+  /// reflects.
   private func value(reflecting index: LogIndex) async throws(ReplicatedLogError)
     -> (index: LogIndex, value: Result<Value, any Error>)
   {

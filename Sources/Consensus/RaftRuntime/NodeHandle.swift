@@ -177,7 +177,8 @@ package final class NodeHandle: Sendable {
   }
 
   /// Waits until a local read reflects the entry at `index`, and returns the last entry that such a
-  /// read reflects. Without a timeout, only a removal or a shutdown of the node ends the wait early.
+  /// read reflects. Without a timeout, only a removal or a shutdown of the node ends the wait
+  /// early.
   package func waitUntilReadable(_ index: LogIndex, timeout: Duration?)
     async throws(ReplicatedLogError) -> LogIndex
   {

@@ -137,8 +137,8 @@ extension RuntimeCluster {
     }
   }
 
-  /// Stalls the state machine of a new node, if it has started and has not heard from a leader. Until
-  /// the stall ends, no node may count it as a voter.
+  /// Stalls the state machine of a new node, if it has started and has not heard from a leader.
+  /// Until the stall ends, no node may count it as a voter.
   private func stallBeforeFirstEntry(_ id: NodeID) async {
     let (node, host) = (nodes[id], nodes.host(of: id))
     await tasks.sleep(for: .milliseconds(100))

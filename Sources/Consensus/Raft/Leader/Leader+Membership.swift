@@ -113,7 +113,8 @@ extension Leader {
         ?? PromotionRounds(to: last, at: server.now, within: server.electionTimeout)
       let isReady = promotion.update(peers[i].applied, last: last, at: server.now)
       peers[i].promotion = promotion
-      // While the log is idle, a member that has failed since its last report completes every round.
+      // While the log is idle, a member that has failed since its last report completes every
+      // round.
       let isAlive = peers[i].state == .replicating && isResponsive(peers[i], server)
       if isReady, isAlive { ready = ready ?? member }
     }

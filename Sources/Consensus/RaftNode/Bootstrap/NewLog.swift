@@ -31,7 +31,8 @@ package struct NewLog: ~Copyable {
   ///   - directory: An empty directory.
   ///   - boundary: The entry after which the log starts.
   ///   - ancestor: The group ID of the old log, the last entry to copy and the highest known term.
-  ///   - node: The only member of the new cluster and its cluster name, or `nil` for a standalone log.
+  ///   - node: The only member of the new cluster and its cluster name, or `nil` for a standalone
+  ///     log.
   ///   - options: The options for the new log.
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings.

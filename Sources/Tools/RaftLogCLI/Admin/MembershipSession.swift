@@ -61,7 +61,8 @@ struct MembershipSession {
       if member.fields["suffrage"] == "learner" {
         return print("node \(id) is a learner; run `raftlog members promote \(id)` to promote it")
       }
-      // A node whose state machine is stuck keeps storing entries, so `match` is no sign of progress.
+      // A node whose state machine is stuck keeps storing entries, so `match` is no sign of
+      // progress.
       let current = [member.fields["applied"], member.fields["file"]]
       // The restore of a snapshot can take any time, and reports no progress.
       let mayBeRestoring =
