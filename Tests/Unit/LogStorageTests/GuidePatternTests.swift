@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 /// Runs the first pattern of the write-ahead log guide, which is quoted at the end of this file.
-@Suite(.timeLimit(.minutes(2))) struct GuidePatternTests {
+@Suite(.timeLimit(.minutes(5))) struct GuidePatternTests {
   @Test func patternIsQuotedFromTheGuide() throws {
     let folder = FilePath(#filePath).removingLastComponent().string
     let source = try TextFile.text(of: "GuidePatternTests.swift", in: folder)

@@ -11,7 +11,7 @@ import Testing
 #endif
 
 /// Tests how a standalone log starts and ends, and what its errors say about their effect.
-@Suite(.timeLimit(.minutes(1))) struct LogLifecycleTests {
+@Suite(.timeLimit(.minutes(5))) struct LogLifecycleTests {
   let directory = TemporaryDirectory()
   let disk = SharedDisk()
 

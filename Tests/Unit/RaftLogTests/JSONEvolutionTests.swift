@@ -34,6 +34,17 @@ import Testing
     }
   }
 
+  /// Writes a new field while version 1 is still active.
+  private struct DeclaredShelf: StateMachine, Codable {
+    static let supportedVersion = 2
+    var count = 0
+    var labels: [String]?
+    mutating func apply(_ command: Shelf.Command, context: CommandContext) {
+      count += command.count
+      labels = labels ?? []
+    }
+  }
+
   private let directory = TemporaryDirectory()
 
   /// Runs a node that performs a command, and returns the state afterward.
@@ -64,7 +75,8 @@ import Testing
     #expect(shelf.count == 15 && shelf.label == "a")
   }
 
-  @Test(arguments: [true]) func addedPropertyIsNamed(takesSnapshot: Bool) async throws {
+  /// Without a snapshot, the node restores the initial state from the first entry of its log.
+  @Test(arguments: [false, true]) func addedPropertyIsNamed(takesSnapshot: Bool) async throws {
     try await run(Shelf(), .init(count: 1), takesSnapshot: takesSnapshot)
     let error = await #expect(throws: NodeError.self) {
       try await run(ShelfWithDefault(), .init(count: 0))
@@ -72,6 +84,20 @@ import Testing
     let message = try #require(error?.message)
     #expect(message.contains("`deliveries`") && message.contains("optional"))
     #expect(try await run(Shelf(), .init(count: 2)).count == 3)
+  }
+
+  @Test func nodeCanBeRolledBackAfterASnapshotOfTheNewerProgram() async throws {
+    let old = try TestCluster { ReplicatedStateMachine(Shelf(), codec: .json, configuration: $0) }
+    let new = old.withProgram {
+      ReplicatedStateMachine(DeclaredShelf(), codec: .json, configuration: $0)
+    }
+    try old.perform(.init(count: 1))
+    try new.restart(1)
+    try new.perform(.init(count: 2), on: 1)
+    #expect(try new.read(on: 1) { $0.labels } == [])
+    try await new.run { try await new[1].takeSnapshot() }
+    try old.restart(1)
+    #expect(try old.read(on: 1) { $0.count } == 3)
   }
 
   @Test(arguments: [(1, 1, false), (1, 2, true), (2, 2, false)])
