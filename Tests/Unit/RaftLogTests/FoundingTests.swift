@@ -136,7 +136,8 @@ import Testing
       steps.count > 30 && steps[0].database.rows.isEmpty && !steps.last!.database.rows.isEmpty)
 
     var random = SplitMix64(seed: 1)
-    for step in steps {
+    // A debug build is too slow for all steps.
+    for (number, step) in steps.enumerated() where isReleaseBuild || number.isMultiple(of: 5) {
       let images = CrashImages(state: step.disk, directory: .weak, allowsGarbage: false)
       // A power failure can undo the database's transactions, whatever it leaves of the log.
       let crashes =
