@@ -19,8 +19,7 @@ public struct StateUpdates<Value: Sendable>: AsyncSequence, Sendable {
   /// Creates an independent iterator.
   public func makeAsyncIterator() -> Iterator { Iterator(updates: self) }
 
-  /// Returns a value that reflects the entry at `index`, and the last index that it surely
-  /// reflects.
+  /// Reads once the entry at `index` has arrived. Also returns the last index that had arrived.
   private func value(reflecting index: LogIndex) async throws(ReplicatedLogError)
     -> (index: LogIndex, value: Result<Value, any Error>)
   {
@@ -48,20 +47,28 @@ public struct StateUpdates<Value: Sendable>: AsyncSequence, Sendable {
       -> Value?
     {
       guard !Task.isShuttingDownGracefully else { return nil }
-      let next: (index: LogIndex, value: Result<Value, any Error>)
-      do {
-        next = try await cancelWhenGracefulShutdown { [updates, nextIndex] in
+      // `cancelWhenGracefulShutdown` starts a task on the global executor, which a simulated
+      // cluster does not control.
+      let shutdown = Promise<Void, Never>()
+      let result = await withGracefulShutdownHandler { [updates, nextIndex] in
+        await cancellable {
           try await updates.value(reflecting: nextIndex)
+        } when: {
+          await shutdown.resultUnlessCancelled() != nil
         }
-      } catch {
-        let isStopped = (error as? ReplicatedLogError)?.code == .stopped
-        if isStopped, case .success? = updates.node.outcome { return nil }
-        if Task.isShuttingDownGracefully { return nil }
-        throw error
+      } onGracefulShutdown: {
+        shutdown.complete(.success(()))
       }
-      nextIndex = next.index + 1
-      // A shutdown may have cancelled the closure's query.
-      return Task.isShuttingDownGracefully ? nil : try next.value.get()
+      // A shutdown may have cancelled the wait or the closure's query.
+      guard !Task.isShuttingDownGracefully else { return nil }
+      if case .failure(let error as ReplicatedLogError) = result, error.code == .stopped,
+        case .success? = updates.node.outcome
+      {
+        return nil
+      }
+      let (index, value) = try result.get()
+      nextIndex = index + 1
+      return try value.get()
     }
   }
 }
