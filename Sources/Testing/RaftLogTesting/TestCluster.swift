@@ -33,7 +33,7 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   let world: SimulatedWorld
   /// The faults that `runWithFaults` has injected.
   var faultLog: [String] = []
-  let outputs = OutputComparison()
+  var outputs: OutputComparison { machines.outputs }
   private let initialIDs: [NodeID]
   private let makeNode: (NodeConfiguration) throws -> Node
   /// The cluster from which `withProgram` created this one. It owns the nodes.
@@ -263,6 +263,7 @@ private final class SimulatedMachines {
   }
 
   var members: [NodeID: Member] = [:]
+  let outputs = OutputComparison()
 }
 
 extension NodeOptions {

@@ -185,21 +185,57 @@ import Testing
 
   @Test func plainLogsAgreeAlthoughTheyAreCompactedDifferently() async throws {
     let cluster = try TestCluster { ReplicatedLog(configuration: $0) }
-    let log = cluster[try cluster.leader()]
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    let log = cluster[leader]
+    _ = cluster.host(of: follower).execute {
+      _ = cluster[follower].preparedRuntime.pinEntries(from: 1)
+    }
     try await cluster.run {
       var indices: [LogIndex] = []
       for key in 0..<30 { indices.append(try await log.append(Blobs.set(key))) }
       try await log.trim(before: indices[20])
       try await log.takeSnapshot()
     }
-    let follower = try cluster.follower()
-    try cluster.restart(follower)
-    let result = try await cluster.verify(on: follower)
-    #expect(result.isConsistent)
-    let (ahead, behind) = (
-      try await cluster.status(of: cluster.leader()), try await cluster.status(of: follower)
-    )
-    #expect(ahead.compacted != behind.compacted)
+    cluster.advance(by: .seconds(1))
+    let compacted = try await cluster.status(of: leader).compacted
+    #expect(try await cluster.verify(on: follower).isConsistent)
+    #expect(try await cluster.status(of: follower).compacted < compacted)
+  }
+
+  /// Row 1 of the checkpoint has the first key at offset 17, and its output at offset 19.
+  @Test(arguments: [(17, [3]), (19, [])] as [(Int, [NodeID])])
+  func idempotencyKeysAreComparedWithoutOutputs(_ offset: Int, _ differing: [NodeID]) async throws {
+    let cluster = try makeCluster()
+    cluster.kill(3)
+    tables[3]!.contents.withLock { $0.checkpoint[1]![offset] = UInt8(ascii: "9") }
+    try cluster.restart(3)
+    let result = try await cluster.verify(on: cluster.leader())
+    #expect(result.differing == differing && result.unanswered.isEmpty)
+  }
+
+  /// A state machine whose digest is the version of its program.
+  struct Versioned: StateMachine {
+    @TaskLocal static var supportedVersion = 1
+    let program: Int
+
+    func apply(_ command: Int, context: CommandContext) {}
+    func migrate(to version: Int) {}
+    func snapshot() -> StateCapture { { _ in } }
+    func restore(from reader: inout StateReader) {}
+    func digest() -> StateDigest { { [program] in try $0.combine(program) } }
+  }
+
+  @Test func changedDigestOfANewerProgramIsNoDifference() async throws {
+    let cluster = try TestCluster { configuration in
+      let program = configuration.id == 1 ? 2 : 1
+      return Versioned.$supportedVersion.withValue(program) {
+        ReplicatedStateMachine(
+          Versioned(program: program), codec: .json, configuration: configuration)
+      }
+    }
+    _ = try cluster.leader()
+    let result = try await cluster.verify(on: 1)
+    #expect(result.agreeing == [2, 3] && result.unanswered[1]?.contains("version 2") == true)
   }
 }
 

@@ -105,6 +105,24 @@ import Testing
     }
   }
 
+  @Test func outputsAreComparedAcrossPrograms() async throws {
+    let old = try TestCluster {
+      ReplicatedStateMachine(Echo(id: 1), codec: .json, configuration: $0)
+    }
+    let new = old.withProgram {
+      ReplicatedStateMachine(Echo(id: 2), codec: .json, configuration: $0)
+    }
+    try new.restart(1)
+    let error = await #expect(throws: SimulationError.self) {
+      try await new.runWithFaults(rounds: 1) { node, _ in
+        try await node.perform(1)
+      } comparing: { _ in
+        true
+      }
+    }
+    #expect(error?.code == .diverged)
+  }
+
   @Test func differenceNamesTheFirstField() {
     struct State: Equatable { var locks: [String: [Int]] }
     let common = State(locks: ["a": [1], "b": [1, 2]])
