@@ -203,6 +203,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   package func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate) {
     self.delegate = delegate
+    turns.polls.open(on: loop, shared: shared)
     let bootstrap = PeerListener(logger: logger, delegate: delegate, tls: tls, turns: turns)
       .bootstrap(on: loop, shared: shared, policy: bindPolicy)
     bind(bootstrap, host: localAddress.host, port: localAddress.port) { [self] result in

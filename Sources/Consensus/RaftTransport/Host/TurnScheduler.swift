@@ -23,6 +23,8 @@ package final class TurnScheduler: @unchecked Sendable {
   }
 
   private unowned let host: any NodeHost
+  /// `TCPHost` opens it.
+  let polls = PollNotifier()
   private var queues = Queue.allCases.map { _ in Deque<() -> Void>() }
   private var lastQueue = 0
   /// The time that turns have taken since the last pause.
@@ -36,7 +38,7 @@ package final class TurnScheduler: @unchecked Sendable {
 
   private static let turn = Duration.microseconds(500)
   private static let slice = Duration.milliseconds(2)
-  /// SwiftNIO polls its sockets only when no task is ready, so a slice must be followed by a timer.
+  /// The wait after a slice if there is no `PollNotifier`, as in the simulator.
   private static let pause = Duration.microseconds(50)
 
   /// Creates a scheduler that must not be used after `host` has been released.
@@ -80,14 +82,15 @@ package final class TurnScheduler: @unchecked Sendable {
 
   private func schedule() {
     guard !exchange(&isScheduled, with: true) else { return }
-    // Start the pause after the tasks that are ready, which could otherwise use it up.
-    host.execute { [self] in
-      guard spent >= Self.slice else { return runQueuedTurns() }
-      host.execute(at: host.now + Self.pause) { [self] in
-        spent = .zero
-        runQueuedTurns()
-      }
+    guard spent >= Self.slice else {
+      host.execute { [self] in runQueuedTurns() }
+      return
     }
+    let startSlice: @Sendable () -> Void = { [self] in
+      spent = .zero
+      runQueuedTurns()
+    }
+    if !polls.notify(startSlice) { host.execute(at: host.now + Self.pause, startSlice) }
   }
 
   private func runQueuedTurns() {
