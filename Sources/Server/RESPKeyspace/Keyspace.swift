@@ -21,8 +21,6 @@ package struct Keyspace: Sendable {
     /// The time at which the key expires, or 0 if it does not.
     var deadline: Int64
 
-    func isExpired(at time: Int64) -> Bool { deadline != 0 && deadline <= time }
-
     fileprivate func memoryBytes(key: [UInt8]) -> Int {
       Keyspace.keyOverheadBytes + key.count + value.memoryBytes + (deadline == 0 ? 0 : 48)
     }
@@ -56,6 +54,8 @@ package struct Keyspace: Sendable {
   /// The leader's time as of the last applied transaction, in milliseconds since the Unix epoch. It
   /// alone decides which keys have expired.
   var clock: Int64 = 0
+  /// The pass over the keys that is in progress.
+  var sweep: Sweep?
 
   /// An estimate of the memory that the keys and values occupy. It is the same on all replicas,
   /// but no write depends on it.
@@ -78,6 +78,8 @@ package struct Keyspace: Sendable {
   package var changedStreams: StreamChanges?
   /// The number of records that the current request may still deliver to consumers.
   var deliveryBudget = 0
+  /// The number of keys that the current entry may still expire or sweep.
+  var expirationBudget = 0
   /// Whether a consumer group has changed since this property was last cleared.
   var hasGroupChanged = false
 
@@ -107,7 +109,7 @@ package struct Keyspace: Sendable {
   // MARK: Reading
 
   func item(_ key: [UInt8]) -> Item? {
-    guard let item = items[key], !item.isExpired(at: clock) else { return nil }
+    guard let item = items[key], !isExpired(item) else { return nil }
     return item
   }
 
@@ -187,7 +189,7 @@ package struct Keyspace: Sendable {
     keysBySerial.removeValue(forKey: old.serial)
     deletions.record(key, at: version)
     release(old, key: key)
-    return !old.isExpired(at: clock)
+    return !isExpired(old)
   }
 
   /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.

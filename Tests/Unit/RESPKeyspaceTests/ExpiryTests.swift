@@ -56,6 +56,49 @@ import Testing
     #expect(shell.keyspace.count == 2 && shell.keyspace.nextDeadline == nil)
   }
 
+  @Test mutating func clockThatStepsBackTwiceExpiresOnlyTheOldKeysInSmallSteps() throws {
+    func add(_ prefix: String, deadline: Int) throws {
+      _ = try shell.apply(
+        (1...20_000).map { .command(Shell.arguments("SET \(prefix)\($0) v PXAT \(deadline)")) })
+    }
+    func step(to time: UInt64) throws {
+      let count = shell.keyspace.count
+      shell = try shell.restored()
+      shell.time = time
+      _ = try shell.apply([])
+      #expect(count - shell.keyspace.count <= 2048)
+    }
+    try add("a", deadline: 90_000)
+    // Trimming this stream after it has expired must not bring it back.
+    _ = try shell.exec(["XADD s 1 f v", "XRETENTION SET s MAXAGE 50", "PEXPIREAT s 99000"])
+    _ = shell.run("SET kept v PXAT 200000")
+    for time in [100_000, 10_000] as [UInt64] { try step(to: time) }
+    try add("b", deadline: 20_000)
+    #expect(
+      try shell.exec(["EXISTS a20000", "EXISTS b20000", "PEXPIREAT kept 70000"]) == "*3 :0 :1 :1")
+    for time in [60_000, 5000] as [UInt64] { try step(to: time) }
+    _ = shell.run("SET new v PXAT 6000")
+    while shell.keyspace.count > 2 {
+      #expect(shell.run("EXISTS a20000 a9999 b20000 b9999 s") == ":0")
+      try #require(shell.keyspace.nextDeadline == 0 || shell.keyspace.count == 2)
+      try step(to: 5000)
+    }
+    #expect(shell.run("EXISTS kept new") == ":2")
+  }
+
+  @Test mutating func defaultRetentionReachesManyStreamsOverSeveralEntries() throws {
+    let appends = (1...3000).flatMap { ["XADD s\($0) 1 f v", "XADD s\($0) 2 f v"] }
+    _ = try shell.apply(appends.map { .command(Shell.arguments($0)) })
+    let changes = (0..<50).map { "XRETENTION SETDEFAULT MAXLEN \($0 % 2 + 1)" }
+    let reply = try shell.exec(
+      changes + ["XRETENTION SETDEFAULT MAXLEN 1", "XLEN s1", "XLEN s3000"])
+    #expect(reply.hasSuffix("+OK :1 :2") && !reply.contains("ERR"))
+    #expect(shell.keyspace.nextDeadline == 0)
+    shell = try shell.restored()
+    for _ in 0..<2 { _ = try shell.apply([]) }
+    #expect(shell.keyspace.nextDeadline == nil && shell.run("XLEN s3000") == ":1")
+  }
+
   /// Otherwise one leader with a fast clock would stop expiry until the other clocks caught up.
   @Test mutating func expiryContinuesAfterALeaderWithAFastClock() {
     shell.expect(

@@ -110,16 +110,13 @@ import Testing
     #expect(Shell.text(try keyspace.apply(transaction)[0].reply).hasPrefix("-REPLYDROPPED"))
   }
 
-  @Test(arguments: [
-    ["XPENDING s g IDLE 9999 - + 1"], ["KEYS *x"],
-    ["XRETENTION SETDEFAULT MAXLEN 5000", "XRETENTION SETDEFAULT"],
-  ])
-  func transactionCannotRepeatSlowCommandsWithoutLimit(_ lines: [String]) throws {
+  @Test(arguments: ["XPENDING s g IDLE 9999 - + 1", "KEYS *x"])
+  func transactionCannotRepeatSlowCommandsWithoutLimit(_ line: String) throws {
     var keyspace = try makeStream(count: 1000, replyBytesMax: 20_000)
     let setup = ["XREADGROUP GROUP g c STREAMS s >"] + (0..<1000).map { "SET k\($0) v" }
     _ = try keyspace.apply(
       Transaction(time: 2, requests: setup.map { .command(Shell.arguments($0)) }))
-    let commands = (0..<20).flatMap { _ in lines.map(Shell.arguments) }
+    let commands = Array(repeating: Shell.arguments(line), count: 20)
     let reply = try keyspace.apply(Transaction(time: 3, requests: [.exec(commands)]))[0].reply
     guard case .array(let items) = reply else { throw CommandError("EXEC returned \(reply)") }
     #expect(!Shell.text(items[0]).hasPrefix("-") && Shell.text(items.last!).hasPrefix("-ERR"))

@@ -104,7 +104,7 @@ extension CommandError {
 }
 
 extension Keyspace {
-  /// The most keys that one entry removes and streams that it trims, which bounds its duration.
+  /// The most keys that one entry removes, trims or sweeps, which bounds its duration.
   /// Each chunk of records that it removes counts as another key.
   private static let expirationsPerEntryMax = 2048
   /// How far the time of an entry may be before `clock` without setting it back, in milliseconds.
@@ -113,7 +113,8 @@ extension Keyspace {
 
   /// The time from which an entry would remove a key or trim a stream, or `nil` if there is none.
   package var nextDeadline: Int64? {
-    switch (keyDeadlines.first?.time, trimDeadlines.first?.time) {
+    guard sweep == nil else { return 0 }
+    return switch (keyDeadlines.first?.time, trimDeadlines.first?.time) {
     case (let a?, let b?): min(a, b)
     case (let a, let b): a ?? b
     }
@@ -127,25 +128,31 @@ extension Keyspace {
   mutating func advanceClock(to time: Int64) {
     if time < clock - Self.clockTolerance {
       // A leader with a slower clock must not bring expired keys back.
-      removeExpiredData(countMax: .max)
+      if let first = keyDeadlines.first?.time, first <= clock {
+        startSweep(after: (clock, version))
+      }
       clock = time
     }
-    clock = max(clock, time)
-    removeExpiredData(countMax: Self.expirationsPerEntryMax)
+    (clock, expirationBudget) = (max(clock, time), Self.expirationsPerEntryMax)
+    while expirationBudget > 0, let (time, key) = keyDeadlines.first, time <= clock {
+      expireData(of: key)
+    }
+    while expirationBudget > 0, let (time, key) = trimDeadlines.first, time <= clock {
+      expireData(of: key)
+    }
+    if sweep != nil { continueSweep() }
   }
 
-  private mutating func removeExpiredData(countMax: Int) {
-    var count = 0
-    while count < countMax, let (time, key) = keyDeadlines.first, time <= clock {
-      count += 1 + chunkCount(of: key)
+  /// Removes a stored key if it has expired, or else the records that exceed its retention.
+  mutating func expireData(of key: [UInt8]) {
+    let before = chunkCount(of: key)
+    if item(key) == nil {
       remove(key)
       expiredKeyCount += 1
+    } else if (try? hasStream(key)) == true {
+      _ = try? modifyStream(key) { _, _ in }
     }
-    while count < countMax, let (time, key) = trimDeadlines.first, time <= clock {
-      let before = chunkCount(of: key)
-      enforceRetention(of: key)
-      count += 1 + before - chunkCount(of: key)
-    }
+    expirationBudget -= 1 + before - (before > 0 ? chunkCount(of: key) : 0)
   }
 
   /// Returns the number of chunks under a key that count toward `expirationsPerEntryMax`.

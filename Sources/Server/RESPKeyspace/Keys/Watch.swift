@@ -52,7 +52,7 @@ extension Keyspace {
       guard let item = storedItem(watch.key) else {
         return deletions.lastVersion(of: watch.key) <= watch.version
       }
-      return item.version <= watch.version && !item.isExpired(at: clock)
+      return item.version <= watch.version && !isExpired(item)
     }
   }
 }

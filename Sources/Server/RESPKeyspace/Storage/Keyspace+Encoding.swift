@@ -46,6 +46,8 @@ enum SnapshotElement: UInt8 {
   case consumer
   /// An ID, the time of its last delivery and the number of deliveries.
   case delivery
+  /// The next serial number of the `Sweep`, and a list of setbacks, each a time and a version.
+  case sweep
 }
 
 extension Keyspace {
@@ -98,6 +100,15 @@ extension Keyspace {
     }
 
     try write(.header) { $0.header(of: self) }
+    if let sweep {
+      try write(.sweep) { writer in
+        writer.u64(sweep.serial)
+        writer.list(sweep.setbacks) { writer, setback in
+          writer.integer(setback.time)
+          writer.u64(setback.version)
+        }
+      }
+    }
     for extent in logUsage.extents { try write(.extent) { $0.u64(extent.firstIndex) } }
     for body in logUsage.importedBodies { try write(.importedBody) { $0.byteString(body.array) } }
     for (_, key) in keysBySerial.elements {

@@ -71,6 +71,12 @@ package struct KeyspaceDecoder {
     let tag = try reader.u8()
     switch SnapshotElement(rawValue: tag) {
     case .header: try readHeader(&reader)
+    case .sweep:
+      keyspace.sweep = Sweep(serial: try reader.counter())
+      for _ in 0..<(try reader.u32()) {
+        let setback = (try reader.time(), try reader.counter())
+        keyspace.sweep?.setbacks.append(setback)
+      }
     case .extent:
       let index = try reader.counter()
       try require(

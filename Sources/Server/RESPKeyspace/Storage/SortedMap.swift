@@ -80,6 +80,9 @@ package struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable 
     return removed
   }
 
+  /// Returns the first element that is not less than `key`.
+  package func first(from key: Key) -> Element? { ascending(from: key).first { _ in true } }
+
   /// Returns the elements from `key` onward, in ascending order.
   package func ascending(from key: Key) -> Elements {
     Elements(pages: pages, position: position(of: key).position, step: 1)

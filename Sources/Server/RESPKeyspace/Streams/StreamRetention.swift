@@ -120,8 +120,6 @@ extension Command {
 }
 
 extension Keyspace {
-  mutating func enforceRetention(of key: [UInt8]) { _ = try? modifyStream(key) { _, _ in } }
-
   mutating func apply(_ change: RetentionChange) throws(CommandError) -> Reply {
     switch change {
     case .stream(let key, let policy, let createsStream):
@@ -131,13 +129,9 @@ extension Keyspace {
       }
       try modifyStream(key) { stream, _ in stream.retention = policy }
     case .setDefault(let policy) where policy != defaultRetention:
-      // The change visits every stream, so a transaction must not repeat it.
-      guard deliveryBudget > 0 else {
-        throw CommandError(
-          "ERR this transaction has done too much work; set the default separately")
-      }
-      (defaultRetention, deliveryBudget) = (policy, 0)
-      for (_, key) in streamKeys.elements { enforceRetention(of: key) }
+      defaultRetention = policy
+      startSweep()
+      continueSweep()
     case .setDefault: break
     }
     return .ok
