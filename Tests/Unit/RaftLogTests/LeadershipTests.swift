@@ -3,6 +3,18 @@ import Testing
 
 /// Tests leadership transfers, leadership updates and leader services in a simulated cluster.
 @Suite struct LeadershipTests {
+  @Test(arguments: 1...4 as ClosedRange<NodeID>)
+  func stoppingLeaderSkipsAVoterThatHasJustHung(_ offset: NodeID) throws {
+    let cluster = try TestCluster(nodes: 5) { Sum.node($0) }
+    let leader = try cluster.leader()
+    cluster.advance(by: .seconds(1))
+    cluster.isolate((leader - 1 + offset) % 5 + 1)
+    let (runtime, roles) = (cluster[leader].preparedRuntime, Recorded<RoleKind?>())
+    runtime.host.execute { runtime.resign { runtime.withStatus { roles.append($0?.role) } } }
+    cluster.advance(by: .seconds(2))
+    #expect(roles.all == [.follower])
+  }
+
   /// Clients on all nodes write and read continuously. A graceful stop also transfers leadership.
   @Test(arguments: [3, 5], [false, true])
   func plannedTransfersCauseNoErrors(_ nodes: Int, stopsLeader: Bool) async throws {

@@ -43,6 +43,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   /// know the new term and still forward proposals to this node. If it closed its connections
   /// earlier, the outcome of those proposals would be unknown.
   private var forwardingEnd: Duration?
+  /// The voters to which a stopping leader has tried to transfer leadership.
+  private var triedSuccessors: [NodeID] = []
   /// The error to report when the log has closed.
   private var failure: NodeError?
   /// The reason with which requests are rejected once the node has stopped.
@@ -361,17 +363,20 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
 
   // MARK: Shutdown
 
-  /// Announces a shutdown and makes one attempt to transfer leadership. Calls `completion` when the
-  /// attempt has ended, or at once if there is none to make. The node keeps serving requests.
+  /// Announces a shutdown and transfers leadership. Calls `completion` once another node leads or
+  /// each voter has been tried. The node keeps serving requests.
   func resign(then completion: @escaping @Sendable () -> Void) {
     announceShutdown()
-    guard forwardingEnd == nil, let member = stage.member,
-      let successor = member.node.status.successor
+    guard let member = stage.member,
+      let successor = member.node.status.successor(except: triedSuccessors)
     else { return completion() }
+    // A voter that has just hung still looks responsive.
+    triedSuccessors.append(successor)
     let timeout = member.node.operationTimeout
     member.membership.transferLeadership(to: successor) { [self] _ in
       forwardingEnd = host.now + timeout
-      completion()
+      // The node may be in the middle of a step.
+      if !host.execute({ [self] in resign(then: completion) }) { completion() }
     }
   }
 
@@ -452,10 +457,11 @@ extension Status {
   /// The best target for a leadership transfer: the voter with the highest match index among the
   /// responsive peers in the `replicating` state. Nil if there is no such voter or this node is not
   /// the leader.
-  fileprivate var successor: NodeID? {
+  fileprivate func successor(except excluded: [NodeID]) -> NodeID? {
     guard role == .leader else { return nil }
     return peers.filter {
       $0.state == .replicating && $0.isResponsive && configuration.configuration.isVoter($0.id)
+        && !excluded.contains($0.id)
     }.max { $0.match < $1.match }?.id
   }
 }
