@@ -265,6 +265,9 @@ package final class NodeHandle: Sendable {
     return await reply.result().get()
   }
 
+  /// Returns whether a peer is connected to this node. Call this on the event loop.
+  package func isConnected(_ peer: NodeID) -> Bool { loop.peers.isConnected(peer) }
+
   /// The node's current outage, if there is one.
   package var outage: Outage? { loop.monitor.outage }
 

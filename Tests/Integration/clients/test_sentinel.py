@@ -159,6 +159,14 @@ def test_stopping_leader_closes_connections_only_after_the_transfer(cluster):
     assert old.wait() == Exit.OK
 
 
+def test_no_node_names_a_leader_that_has_crashed(cluster):
+    old = cluster.start("--election-timeout", "1s", "--leader-timeout", "20s").leader()
+    cluster.converge()
+    old.kill()
+    masters = {master_of(node) for node in cluster.running}
+    assert masters <= set(map(endpoint, cluster.running))
+
+
 def test_node_without_a_quorum_names_no_master(cluster):
     survivor = cluster.start("--leader-timeout", "100ms").leader()
     for node in cluster:

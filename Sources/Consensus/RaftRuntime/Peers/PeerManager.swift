@@ -99,6 +99,8 @@ final class PeerManager: @unchecked Sendable {
     return status
   }
 
+  func isConnected(_ peer: NodeID) -> Bool { addresses.isConnected(peer) }
+
   func leaderChanged(to leader: NodeID?) {
     if leader != nil { isReportedRemoved = false }
     addresses.setLeader(leader)

@@ -69,6 +69,10 @@ final class SentinelService: @unchecked Sendable {
         serviceName: options.sentinelName, id: log.configuration.id, status: try? log.status(),
         readiness: log.readiness())
       host.execute { [self] in
+        var view = view
+        if let leader = view.status?.leader, leader != view.id {
+          view.hasLostLeader = !log.runtime.isConnected(leader)
+        }
         announce(view) { [self] in
           for waiter in exchange(&waiters, with: []) { waiter(view) }
         }

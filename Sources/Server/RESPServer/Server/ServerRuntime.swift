@@ -11,7 +11,8 @@ protocol ServerRuntime: Sendable {
   func explain(_ error: ReplicatedLogError) -> ReplicatedLogError
   func resign(then completion: @escaping @Sendable () -> Void)
 
-  // For `WAIT`.
+  // For `WAIT` and Sentinel.
+  func isConnected(_ peer: NodeID) -> Bool
   func withStatus(_ body: @escaping @Sendable (Status?) -> Void)
 
   // For expiry, log cleaning and writes to a full disk.
