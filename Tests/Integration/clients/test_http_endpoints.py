@@ -3,6 +3,7 @@
 import contextlib
 import re
 import socket
+import socket
 
 import pytest
 
@@ -39,6 +40,16 @@ def test_pipelined_requests_are_answered_in_order(cluster):
     statuses = [int(status) for status in re.findall(rb"HTTP/1.1 (\d+)", responses)]
     assert statuses == [200, 405, 200, 404] * 50 + [200]
     assert b"</html>" not in responses and responses.endswith(b"\r\n\r\nok\n")
+    cluster.stop()
+
+
+def test_half_closed_connection_gets_its_responses(cluster):
+    node = cluster.start(size=1)[1]
+    for count in (0, 1, 3):
+        with Connection(node.admin_port) as client:
+            client.send(b"GET /metrics HTTP/1.1\r\n\r\n" * count)
+            client.socket.shutdown(socket.SHUT_WR)
+            assert client.read_until_closed().count(b"HTTP/1.1 200") == count
     cluster.stop()
 
 

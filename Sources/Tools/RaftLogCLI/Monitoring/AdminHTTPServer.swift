@@ -58,6 +58,7 @@ package final class AdminHTTPServer: Sendable {
               try self.host.bindPolicy?.apply(to: channel, .metrics)
             }
           }
+          .childChannelOption(.allowRemoteHalfClosure, value: true)
           .childChannelInitializer { channel in
             channel.eventLoop.makeCompletedFuture { try self.configurePipeline(channel) }
           }
@@ -144,7 +145,9 @@ private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Senda
 
   private let responses: SharedResponses
   private let turns: TurnScheduler
+  /// The request that has no response yet.
   private var head: HTTPRequestHead?
+  private var isInputClosed = false
   /// Closes the connection unless a complete request arrives first.
   private var requestTimer: Scheduled<Void>?
 
@@ -174,6 +177,13 @@ private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Senda
       expectRequest(within: Self.keepAliveTimeout, on: context.channel)
       if let head { respond(to: head, context) }
     }
+  }
+
+  /// `HTTPServerPipelineHandler` holds back a half-close until the last request has been passed on.
+  func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
+    guard case ChannelEvent.inputClosed? = event as? ChannelEvent else { return }
+    isInputClosed = true
+    if head == nil { context.close(promise: nil) }
   }
 
   func errorCaught(context: ChannelHandlerContext, error: any Error) { context.close(promise: nil) }
@@ -208,8 +218,11 @@ private final class AdminRequestHandler: ChannelInboundHandler, @unchecked Senda
     let content = head.method == .HEAD ? ByteBuffer() : body
     context.writeAndFlush(wrapOutboundOut(.body(.byteBuffer(content)))).assumeIsolated()
       .whenSuccess { [self] in
+        self.head = nil
         let sent = context.writeAndFlush(wrapOutboundOut(.end(nil))).assumeIsolated()
-        if !head.isKeepAlive { sent.whenComplete { _ in context.close(promise: nil) } }
+        if !head.isKeepAlive || isInputClosed && self.head == nil {
+          sent.whenComplete { _ in context.close(promise: nil) }
+        }
       }
   }
 }
