@@ -22,6 +22,8 @@ SIZES = {
     "streams": 2_000,
     # The most streams that one read may name.
     "sources": 10_000,
+    # The most commands in a transaction, apart from a few others.
+    "queued": 49_990,
     "keys": 1_000_000,
     "consumers": 100_000,
     "sessions": 16_384,
@@ -293,15 +295,17 @@ STREAM_READS = [
 ]
 
 TRANSACTIONS = [
-    command("MULTI; max x GET key:%; EXEC", "*N $1 1"),
-    command("MULTI; max x INCR n; DISCARD", "+OK"),
+    command("MULTI; queued x GET key:%; EXEC", "*N $1 1"),
+    command("MULTI; queued x INCR n; DISCARD", "+OK"),
     command("MULTI; max x XRANGE log - + COUNT 1; EXEC", "*N *1"),
-    command("MULTI; max x XINFO GROUPS log; EXEC", f"*N | {TOO_LARGE}"),
-    command("MULTI; INCR n; max x XPENDING log workers; EXEC", f"*N | {TOO_MANY_STEPS}"),
-    command("MULTI; RAFT SESSION 1 1; INCR n; max x KEYS *missing; EXEC", f"*N | {TOO_MANY_STEPS}"),
-    command("MULTI; max x XAUTOCLAIM log workers c 100000000 0; EXEC", "*N *3"),
-    command("MULTI; max x XREADGROUP GROUP workers c STREAMS log 0; EXEC", "*N *1"),
-    unbounded("MULTI; max x INCR key:%; EXEC", "*N :2"),
+    command("MULTI; queued x XINFO GROUPS log; EXEC", f"*N | {TOO_LARGE}"),
+    command("MULTI; INCR n; queued x XPENDING log workers; EXEC", f"*N | {TOO_MANY_STEPS}"),
+    command("MULTI; RAFT SESSION 1 1; INCR n; queued x KEYS *missing; EXEC", f"*N | {TOO_MANY_STEPS}"),
+    command("MULTI; sources x XAUTOCLAIM log workers c 100000000 0; EXEC", "*N *3"),
+    command("MULTI; sources x XREADGROUP GROUP workers c STREAMS log 0; EXEC", "*N *1"),
+    command("MULTI; queued x DEL missing; EXEC", "*N :0"),
+    command("MULTI; max x FLUSHALL; DISCARD", "+OK | -ERR transaction exceeds"),
+    unbounded("MULTI; queued x INCR key:%; EXEC", "*N :2"),
     command("12 x WATCH 1023[key:%]; MULTI; INCR n; EXEC", "+OK"),
     command("12 x WATCH 1023[key:%]; UNWATCH", "+OK"),
     command("RAFT SESSION 2 1 GETSET text <value>", "$N"),
@@ -406,7 +410,6 @@ ROUNDS = [
         Case(
             "timer: the clock is set back while all keys expire",
             [clock(days=20), TICK, clock(days=0), TICK, ALL_EXPIRED],
-            is_exempt=True,
         ),
     ],
     [unbounded("XRETENTION SET log MAXBYTES 1", "+OK"), unbounded("UNLINK max[key:%]", ":N")],
@@ -425,7 +428,7 @@ ROUNDS = [
     [unbounded("DEL log streams[s#]", ":N")],
     [command("UNLINK log", ":1")],
     [unbounded("SET log v", "+OK")],
-    [command("FLUSHALL ASYNC", "+OK"), command("MULTI; max x FLUSHALL; EXEC", "*N +OK")],
+    [command("FLUSHALL ASYNC", "+OK"), command("MULTI; queued x FLUSHALL; EXEC", "*N +OK")],
     [
         Case("timer: the leader relocates the old records", [relocate]),
         command("FLUSHDB ASYNC", "+OK"),

@@ -80,7 +80,10 @@ import Testing
       Issue.record("not a write")
       return
     }
-    let reply = shell.keyspace.replyIfUnchanged(by: write).map(shell.loadRecords).map(Shell.text)
+    var reply: String?
+    if case .reply(let found) = shell.keyspace.poll(.write(write)) {
+      reply = Shell.text(shell.loadRecords(of: found))
+    }
     let before = shell.run("XINFO STREAM s FULL")
     let applied = shell.run(line)
     #expect(reply == (skips ? applied : nil))

@@ -49,7 +49,10 @@ import Testing
     for signature in CommandSignature.all where signature.flags.contains("write") {
       let line = try #require(lines.first { ($0 + " ").hasPrefix(signature.name + " ") })
       #expect(command(line).canGrow == signature.flags.contains("denyoom"), "\(line)")
-      #expect(command(line).canDeliver == deliveries.contains(signature.name), "\(line)")
+      guard case .write(let write) = try Command(Shell.arguments(line)) else {
+        throw CommandError("\(line) is not a write")
+      }
+      #expect(write.isPoll == deliveries.contains(signature.name), "\(line)")
       #expect(command("RAFT SESSION 1 1 " + line).canGrow == command(line).canGrow, "\(line)")
     }
   }

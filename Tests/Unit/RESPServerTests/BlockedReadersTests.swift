@@ -103,6 +103,19 @@ import Testing
     #expect(try readers.map(replies).allSatisfy { $0 == reply(from: "s") })
   }
 
+  @Test(arguments: ["XREAD BLOCK 0 STREAMS t 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS t >"])
+  func waitThatEndsBehindOtherWakeUpsGetsItsRecord(_ read: String) throws {
+    try call(["XGROUP CREATE t g 0 MKSTREAM"])
+    let crowd = try block(Array(repeating: "XREAD BLOCK 0 STREAMS s $", count: 300))
+    let reader = try block([read])[0]
+    let writer = try send(["XADD s 1 f v", "XADD t 1 f v"])
+    while try replies(writer).isEmpty { cluster.advance(by: .microseconds(100)) }
+    #expect(try replies(crowd.last!) == "" && replies(reader) == "")
+    reader.pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)
+    settle()
+    #expect(try replies(reader) == reply(from: "t"))
+  }
+
   /// Each slice costs hand-offs, so their number measures the steps.
   @Test func workForARecordIsProportionalToTheGroups() throws {
     let costs = try [10, 100].map { count in

@@ -115,6 +115,8 @@ import Testing
     _ = try call(
       (1...100).map { "XADD s \($0) f v" }.joined(separator: "\r\n"), "XGROUP CREATE s g 0")
     #expect(try fill().hasSuffix(Self.oom))
+    #expect(try call("XGROUP CREATE s g 0 MKSTREAM").hasPrefix("-BUSYGROUP"))
+    #expect(try call("XGROUP CREATE s other 0") == Self.oom)
     let read = "XREADGROUP GROUP g c COUNT 5 STREAMS s >"
     let results = try (0..<12).map { _ in try call(read) }
     #expect(results[0].hasPrefix("*1\r\n") && results[11] == Self.oom)

@@ -63,6 +63,18 @@ import Testing
     #expect(try replies(transaction).hasSuffix("*1 $1 b"), "a waiting read must hold no copy")
   }
 
+  @Test(arguments: [("XREAD", "$"), ("XREADGROUP GROUP g c", ">")])
+  func pollOfManyStreamsBlocksAfterItsReadOnACopy(command: String, id: String) throws {
+    let keys = (0..<10).map { "t\($0)" }
+    _ = try send(keys.map { "XGROUP CREATE \($0) g $ MKSTREAM" })
+    let streams = (keys + keys.map { _ in id }).joined(separator: " ")
+    let reader = try send(["\(command) BLOCK 0 STREAMS \(streams)"])
+    #expect(try cluster.read(on: node) { $0.keyspace.lookups.hits } < 10)
+    cluster.advance(by: .seconds(20))
+    #expect(try replies(reader) == "" && replies(send(["XADD t9 1 f v"])) == "$3 1-0")
+    #expect(try replies(reader) == "*1 *2 $2 t9 *1 *2 $3 1-0 *2 $1 f $1 v")
+  }
+
   @Test func readOfADisconnectedClientIsSkipped() throws {
     let exists = "EXISTS" + String(repeating: " missing", count: 10)
     let clients = try (0..<3).map { _ in try send([exists]) }

@@ -147,6 +147,19 @@ import Testing
     #expect(isIntact)
   }
 
+  @Test func recordWithLargeFieldsIsSentIntact() throws {
+    let client = try connect()
+    let (a, b) = (String(repeating: "a", count: 1 << 20), String(repeating: "b", count: 2 << 20))
+    let fields = "$\(a.count)\r\n\(a)\r\n$1\r\nv\r\n$1\r\nf\r\n$\(b.count)\r\n\(b)\r\n"
+    try client.writeInbound(
+      ByteBuffer(
+        string: "*7\r\n$4\r\nXADD\r\n$1\r\ns\r\n$1\r\n1\r\n\(fields)XRANGE s - +\r\nPING\r\n"))
+    cluster.advance(by: .seconds(1))
+    let id = "$3\r\n1-0\r\n"
+    let isIntact = try replies(client) == "\(id)*1\r\n*2\r\n\(id)*4\r\n\(fields)+PONG\r\n"
+    #expect(isIntact)
+  }
+
   @Test func commandWithTooManyArgumentsIsRejected() throws {
     let client = try connect()
     for count in [65_537, 65_536] {
@@ -156,6 +169,20 @@ import Testing
     cluster.advance(by: .seconds(1))
     let error = "-ERR the command has 65537 arguments (limit 65536); split it into several commands"
     #expect(try replies(client) == error + "\r\n:0\r\n")
+  }
+
+  @Test(arguments: [
+    ("PING", 50_000, "commands"), ("XCLAIM s g c 0 1", 10_000, "group reads and claims"),
+  ])
+  func transactionWithTooManyCommandsIsRejected(line: String, limit: Int, unit: String) throws {
+    let client = try connect()
+    try client.writeInbound(
+      ByteBuffer(
+        string: "MULTI\r\n" + String(repeating: line + "\r\n", count: limit + 1) + "EXEC\r\n"))
+    cluster.advance(by: .seconds(1))
+    let lines = try replies(client).split(separator: "\r\n")
+    #expect(lines[limit] == "+QUEUED" && lines[limit + 2].hasPrefix("-EXECABORT"))
+    #expect(lines[limit + 1].hasPrefix("-ERR transaction exceeds the limit of \(limit) \(unit)"))
   }
 
   @Test func serverCommandRejectsLongArguments() throws {

@@ -54,17 +54,12 @@ extension WriteCommand {
     }
   }
 
-  /// Whether consumers poll with the command. See `Keyspace.replyIfUnchanged`.
+  /// Whether consumers poll with the command. See `Keyspace.poll`.
   package var isPoll: Bool {
     switch self {
     case .readGroup, .claim, .autoClaim: true
     default: false
     }
-  }
-
-  /// Whether the command can add pending records or consumers to a group.
-  var canDeliver: Bool {
-    if case .session(.perform(let write, _)) = self { write.isPoll } else { isPoll }
   }
 
   /// Whether the purpose of the command is to delete keys or records.

@@ -36,7 +36,7 @@ package struct Claim: Hashable, Sendable {
   }
 
   private(set) var target: ClaimTarget
-  fileprivate var ids: [StreamID] = []
+  private(set) var ids: [StreamID] = []
   fileprivate var time = DeliveryTime.idle(0)
   fileprivate var deliveryCount: Int64?
   /// Whether to claim records that are not pending.
@@ -79,7 +79,7 @@ package struct Claim: Hashable, Sendable {
 package struct AutoClaim: Hashable, Sendable {
   private(set) var target: ClaimTarget
   fileprivate let start: StreamID
-  fileprivate var count = 100
+  private(set) var count = 100
 
   /// The memory of as many deliveries as the command can make.
   package var growthBytesMax: Int {

@@ -1,4 +1,4 @@
-package import RESPCodec
+import RESPCodec
 
 /// The name of a consumer or a group. Names are ordered by their bytes, as in Redis's replies.
 package struct MemberName: Hashable, Comparable, Sendable {
@@ -130,33 +130,6 @@ extension Keyspace {
         defer { hasChanged = exchange(&group.hasChanged, with: false) }
         return body(&group, stream, usage)
       }!
-    }
-  }
-
-  /// Returns the reply to an `XREADGROUP`, `XCLAIM` or `XAUTOCLAIM` that would change nothing, or
-  /// `nil` if the command must go through the log. This keeps idle consumers out of the log.
-  package func replyIfUnchanged(by command: WriteCommand) -> Reply? {
-    var copy = self
-    // The copy is discarded, so a wrong local clock can only delay or hasten the proposal. Keys
-    // must still expire by the replicated clock.
-    let now = max(clock, Int64(clamping: localTime))
-    copy.hasGroupChanged = false
-    copy.resetDeliveryBudget()
-    do throws(CommandError) {
-      let reply: Reply
-      switch command {
-      case .readGroup(let read):
-        // One new record is enough to show a change. A pending record is not, because it may have
-        // been deleted.
-        if read.sources.allSatisfy({ $0.position == .undelivered }) { copy.deliveryBudget = 1 }
-        reply = try copy.apply(read)
-      case .claim(let claim): reply = try copy.apply(claim, at: now)
-      case .autoClaim(let claim): reply = try copy.apply(claim, at: now)
-      default: return nil
-      }
-      return copy.hasGroupChanged ? nil : reply
-    } catch {
-      return error.reply
     }
   }
 

@@ -102,7 +102,7 @@ extension Keyspace {
       createStream(key)
     }
     switch (command.action, try hasGroup(name, in: key)) {
-    case (.create, true): throw CommandError("BUSYGROUP Consumer Group name already exists")
+    case (.create, true): throw .groupExists
     case (.create(let position, _), false):
       return try modifyStream(key, wakesReaders: false) { stream, _ in
         let (id, readCount) = position.resolved(in: stream)
@@ -143,4 +143,16 @@ extension Keyspace {
       .count(ids.count { group.acknowledge($0) })
     }
   }
+}
+
+extension Keyspace {
+  /// Returns whether a command creates a group that exists.
+  func isRedundant(_ command: GroupCommand) -> Bool {
+    guard case .create = command.action else { return false }
+    return (try? hasGroup(command.group, in: command.key)) == true
+  }
+}
+
+extension CommandError {
+  static let groupExists = CommandError("BUSYGROUP Consumer Group name already exists")
 }

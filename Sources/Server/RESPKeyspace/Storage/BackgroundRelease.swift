@@ -6,8 +6,8 @@ import Synchronization
 /// Freeing millions of keys takes seconds, during which the state machine would count as stalled.
 /// The values are no longer part of the keyspace, so no command can observe the delay.
 package final class BackgroundRelease: Sendable {
-  /// The size from which a keyspace is worth handing over.
-  static let bytesMin = 8 << 20
+  /// The size from which a value is worth handing over.
+  package static let bytesMin = 8 << 20
   private static let queue = DispatchQueue(label: "raftlog.release")
 
   /// Holds the only reference, so that the caller cannot end up releasing it last.

@@ -144,10 +144,14 @@ extension Keyspace {
       return options.session.flatMap(replyToRetry)
         ?? .error("EXECABORT Transaction discarded because of: \(error.message)")
     case .command(let arguments):
-      guard case .write(.session(.perform(_, let number)))? = try? Command(arguments) else {
-        return error.reply
+      switch try? Command(arguments) {
+      case .write(.session(.perform(_, let number)))?:
+        return replyToRetry(of: number) ?? error.reply
+      // Consumers create their group when they start, and must be able to drain a full keyspace.
+      case .write(.group(let command))? where isRedundant(command):
+        return CommandError.groupExists.reply
+      default: return error.reply
       }
-      return replyToRetry(of: number) ?? error.reply
     }
   }
 

@@ -27,9 +27,6 @@ extension Request {
   /// commands, so avoid it on the hot path.
   package var canGrow: Bool { containsWrite(where: \.canGrow) }
 
-  /// Whether any command of the request can deliver records to a consumer. This parses the commands.
-  package var canDeliver: Bool { containsWrite(where: \.canDeliver) }
-
   /// Whether any command of the request deletes keys or records. This parses the commands.
   package var hasDeletion: Bool { containsWrite(where: \.isDeletion) }
 

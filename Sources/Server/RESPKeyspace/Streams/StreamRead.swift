@@ -27,8 +27,8 @@ package struct StreamRead: Hashable, Sendable {
   /// The size of the bodies after which a read returns no more records. The client continues with
   /// another read.
   static let bodyBytesMax = 64 << 20
-  /// A read that blocks or delivers visits all of its streams on the state machine lane.
-  private static let sourcesMax = 10_000
+  /// A read that is woken or delivers visits all of its streams on the state machine lane.
+  package static let sourcesMax = 10_000
 
   package var sources: [Source] = []
   /// The consumer of an `XREADGROUP`.

@@ -47,7 +47,7 @@ extension ClientState {
           throw CommandError("NOPERM this user has no permissions to run the '\(name)' command")
         }
         return result
-      case .queue(let isWrite): return .reply(try queue(arguments, isWrite: isWrite))
+      case .queue: return .reply(try queue(arguments))
       case .rejected(.arity("exec")):
         (transaction, watches) = (nil, WatchList())
         throw CommandError(
@@ -133,15 +133,13 @@ extension ClientState {
 
   // MARK: Transactions
 
-  private mutating func queue(
-    _ arguments: [[UInt8]], isWrite: Bool
-  ) throws(CommandError) -> Reply {
-    var reply: Reply?
+  private mutating func queue(_ arguments: [[UInt8]]) throws(CommandError) -> Reply {
+    var (reply, write): (Reply?, WriteCommand?)
     do throws(CommandError) {
       if let command = ServerCommand(rawValue: arguments[0].lowercasedString) {
         reply = command == .unwatch ? .ok : try echo(command, arguments)
-      } else {
-        _ = try Command(arguments)
+      } else if case .write(let command) = try Command(arguments) {
+        write = command
       }
     } catch {
       guard !error.isAboutSubcommand else { throw error }
@@ -149,12 +147,8 @@ extension ClientState {
       // reply. The command never enters the log.
       reply = error.reply
     }
-    transaction?.add(arguments, isWrite: isWrite && reply == nil, reply: reply)
-    guard transaction?.memoryBytes ?? 0 <= options.requestBytesMax else {
-      throw CommandError(
-        "ERR transaction exceeds the limit of \(options.requestBytesMax) bytes; split it into "
-          + "smaller transactions")
-    }
+    transaction?.add(arguments, write: write, reply: reply)
+    try transaction?.checkLimits(bytesMax: options.requestBytesMax)
     return .simple("QUEUED")
   }
 
@@ -165,7 +159,7 @@ extension ClientState {
     var cursor = Arguments(arguments, from: 2)
     let request = try RequestNumber(&cursor)
     transaction?.setSession(request)
-    transaction?.add(arguments, isWrite: false, reply: .ok)
+    transaction?.add(arguments, reply: .ok)
     return .simple("QUEUED")
   }
 
@@ -181,6 +175,11 @@ extension ClientState {
     // Only the log can tell whether a request of a session has been executed before.
     if watches.hasFailure, transaction.options.session == nil { return .reply(.nullArray) }
     transaction.setWatches(watches.hasFailure ? [.failed] : watches.confirmed)
+    do {
+      try transaction.checkLimits(bytesMax: options.requestBytesMax)
+    } catch {
+      return .reply(.error("EXECABORT Transaction discarded because of: \(error.message)"))
+    }
     return transaction.commands.isEmpty && transaction.options.isEmpty
       ? .reply(transaction.mergeReplies([])) : .exec(transaction)
   }

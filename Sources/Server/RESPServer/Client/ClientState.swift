@@ -63,7 +63,7 @@ struct ClientState: ~Copyable {
     /// `RAFT SESSION <session> <number>` in a transaction.
     case transactionSession
     /// A command to add to the open transaction.
-    case queue(isWrite: Bool)
+    case queue
     case server(ServerCommand)
     case rejected(CommandError)
     /// A line of an HTTP request, which makes the server close the connection. A malicious web page
@@ -96,7 +96,7 @@ struct ClientState: ~Copyable {
       }
       guard keyCommand.allows(arguments.count) else { throw .arity(arguments[0].lowercasedString) }
       guard isAuthenticated else { throw .notAuthenticated }
-      if transaction != nil { return .queue(isWrite: keyCommand.isWrite(arguments)) }
+      if transaction != nil { return .queue }
       let command = try Command(keyCommand, arguments)
       switch command {
       case .read(.streamRead(let read)) where read.blockMilliseconds != nil: return .poll(command)
@@ -128,7 +128,7 @@ struct ClientState: ~Copyable {
     guard [.ping, .echo, .unwatch].contains(command) else {
       throw CommandError("ERR Command not allowed inside a transaction")
     }
-    return .queue(isWrite: false)
+    return .queue
   }
 
   /// Returns whether `replyMode` allows the next reply to be sent. Call this once per reply,

@@ -15,7 +15,7 @@ struct QueuedTransaction {
   private(set) var memoryBytes = 0
   private(set) var argumentCount = 0
   /// Computed as the commands arrive, because that can take too long for one turn.
-  private(set) var deliveryBytes = 0
+  private(set) var demand = WriteDemand()
   /// Whether a command was rejected at queue time, which makes `EXEC` fail with `EXECABORT`.
   private(set) var isAborted = false
 
@@ -23,14 +23,36 @@ struct QueuedTransaction {
   /// `memoryBytes` and the allocations of each command and argument.
   var allocatedBytes: Int { memoryBytes + 40 * argumentCount + 56 * count }
 
-  /// Queues a command. Pass its `reply` if already known, or `nil` if the node must execute it.
-  mutating func add(_ command: [[UInt8]], isWrite: Bool, reply: Reply?) {
+  /// The state machine cannot pause within a transaction, and even a command that changes nothing
+  /// takes it a microsecond.
+  private static let countMax = 50_000
+
+  /// Queues a command.
+  ///
+  /// - Parameters:
+  ///   - command: The arguments.
+  ///   - write: The parsed command, if it is a write.
+  ///   - reply: The reply if it is already known, or `nil` if the node must execute the command.
+  mutating func add(_ command: [[UInt8]], write: WriteCommand? = nil, reply: Reply?) {
     guard !isAborted else { return }
     if let reply { precomputedReplies.append((count, reply)) } else { commands.append(command) }
     memoryBytes += command.memoryBytes
     argumentCount += command.count
-    if isWrite { deliveryBytes += RequestBatch.deliveryBytes(of: command) }
-    if isWrite { self.isWrite = true }
+    guard let write else { return }
+    demand.add(write)
+    isWrite = true
+  }
+
+  /// Throws if the transaction is too large for one log entry.
+  func checkLimits(bytesMax: Int) throws(CommandError) {
+    func check(_ value: Int, _ limit: Int, _ unit: String) throws(CommandError) {
+      guard value > limit else { return }
+      throw CommandError(
+        "ERR transaction exceeds the limit of \(limit) \(unit); split it into smaller transactions")
+    }
+    try check(memoryBytes, bytesMax, "bytes")
+    try check(count, Self.countMax, "commands")
+    try check(demand.deliveryCount, StreamRead.sourcesMax, "group reads and claims")
   }
 
   /// Makes a session cover the transaction. Every replica must then record its reply.

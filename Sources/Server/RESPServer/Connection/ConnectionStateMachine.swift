@@ -194,7 +194,7 @@ struct ConnectionStateMachine: ~Copyable {
   }
 
   /// Queues the result of `loadPart`.
-  mutating func addPart(_ part: OutboundReply, isLast: Bool) {
+  mutating func addPart(_ part: [OutboundReply], isLast: Bool) {
     guard exchange(&isLoadingPart, with: false), !isClosed else { return }
     outbox.addPart(part, isLast: isLast)
   }
@@ -214,6 +214,7 @@ struct ConnectionStateMachine: ~Copyable {
   /// Discards unprocessed requests and closes the connection after sending the pending replies.
   mutating func closeAfterReplies() {
     isClosing = true
+    postponed = nil
     inbox.clear()
   }
 
@@ -236,6 +237,7 @@ struct ConnectionStateMachine: ~Copyable {
   /// Returns the next action, given whether the channel can accept more replies.
   mutating func next(isWritable: Bool, _ turns: TurnScheduler) -> Action {
     while true {
+      if sentBytes >= Outbox.chunkBytes, turns.isTurnOver { sentBytes = Self.bytesPerTurnMax }
       let canSend = isWritable && sentBytes < Self.bytesPerTurnMax
       if canSend, let chunk = outbox.nextChunk(allowPartial: false, encoder) { return send(chunk) }
       if canSend, !isLoadingPart, let reply = outbox.awaitedReply {

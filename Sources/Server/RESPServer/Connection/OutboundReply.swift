@@ -1,6 +1,7 @@
 import LogBuffers
 import NIOCore
 import RESPCodec
+import RESPKeyspace
 
 /// A reply that is ready to be queued for sending.
 ///
@@ -11,8 +12,24 @@ enum OutboundReply: Sendable {
   case small(Reply, ProtocolVersion)
   /// The unsent bytes of a large reply that is already encoded.
   case large(Bytes)
+  /// A large string, and the number of its bytes that have been sent.
+  case value(StoredString, offset: Int)
   /// A reply with stream records that have yet to be read from the log.
   case streamed(StreamedReply)
+
+  /// A string that is shared with the keyspace, because copying it would hold the state machine.
+  final class StoredString: @unchecked Sendable {
+    private(set) var bytes: [UInt8]
+
+    init(_ bytes: [UInt8]) { self.bytes = bytes }
+
+    // The key may have been deleted, and the event loop has no time to free hundreds of megabytes.
+    deinit {
+      if bytes.count >= BackgroundRelease.bytesMin {
+        BackgroundRelease.release(exchange(&bytes, with: []))
+      }
+    }
+  }
 
   private static let smallBytesMax = 16 << 10
   /// The maximum size of a bulk string reply, in bytes. It equals `Keyspace.stringBytesMax`.
@@ -45,6 +62,10 @@ enum OutboundReply: Sendable {
         self = .streamed(StreamedReply(reply, version, estimatedSize: size))
         return
       }
+      if case .bulk(let bytes) = reply {
+        self = .value(StoredString(bytes), offset: 0)
+        return
+      }
       var writer = ByteWriter(capacity: size)
       reply.encode(to: &writer, version)
       self = .large(writer.finish())
@@ -61,6 +82,7 @@ enum OutboundReply: Sendable {
     switch self {
     case .small(let reply, _): reply.estimatedSize
     case .large(let bytes): bytes.count
+    case .value(let value, let offset): value.bytes.count - offset
     case .streamed(let reply): reply.estimatedSize
     }
   }

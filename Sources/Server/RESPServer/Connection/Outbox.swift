@@ -16,7 +16,7 @@ struct Outbox {
   private var chunk = ByteBuffer()
 
   /// The size at which a chunk is full.
-  private static let chunkBytes = 64 << 10
+  static let chunkBytes = 64 << 10
   /// The capacity of the largest buffer to keep for reuse, in bytes. The limit is low because every
   /// connection keeps a buffer, and most replies are small.
   private static let reusedCapacityMax = 1 << 10
@@ -36,11 +36,15 @@ struct Outbox {
     if case .streamed(let reply)? = backlog.first { reply } else { nil }
   }
 
-  /// Adds the next part of `awaitedReply`.
-  mutating func addPart(_ part: OutboundReply, isLast: Bool) {
+  /// Adds the pieces of the next part of `awaitedReply`.
+  mutating func addPart(_ part: [OutboundReply], isLast: Bool) {
     if isLast { backlogBytes -= backlog.removeFirst().estimatedSize }
-    backlogBytes += part.estimatedSize
-    backlog.prepend(part)
+    for piece in part.reversed() { prepend(piece) }
+  }
+
+  private mutating func prepend(_ outbound: OutboundReply) {
+    backlogBytes += outbound.estimatedSize
+    backlog.prepend(outbound)
   }
 
   /// Returns the next chunk to send, or `nil` if none is ready.
@@ -63,17 +67,22 @@ struct Outbox {
   private mutating func encode(_ outbound: OutboundReply, _ encoder: ReplyEncoder) {
     switch outbound {
     case .small(let reply, let version): encoder.encode(reply, version, to: &chunk)
-    case .streamed(let reply):
-      backlog.prepend(outbound)
-      backlogBytes += reply.estimatedSize
+    case .streamed: prepend(outbound)
     case .large(let bytes):
       // Fill the chunk exactly, because the capacity of a `ByteBuffer` is a power of two.
       let count = min(bytes.count, Self.chunkBytes - chunk.readableBytes)
       let part: Bytes = bytes[0..<count]
       chunk.writeBytes(part.span)
-      guard count < bytes.count else { return }
-      backlog.prepend(.large(bytes[count..<bytes.count]))
-      backlogBytes += bytes.count - count
+      if count < bytes.count { prepend(.large(bytes[count..<bytes.count])) }
+    case .value(let value, let offset):
+      if offset == 0 { chunk.writeString("$\(value.bytes.count)\r\n") }
+      let end = min(value.bytes.count, offset + max(Self.chunkBytes - chunk.readableBytes, 1))
+      chunk.writeBytes(value.bytes[offset..<end])
+      if end < value.bytes.count {
+        prepend(.value(value, offset: end))
+      } else {
+        chunk.writeString("\r\n")
+      }
     }
   }
 

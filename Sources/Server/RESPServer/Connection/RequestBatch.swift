@@ -11,6 +11,8 @@ struct RequestBatch {
   private(set) var memoryBytes = 0
   private var argumentCount = 0
   private var deliveryBytes = 0
+  /// Set for a transaction, which is always alone in its batch and can be too long to parse again.
+  private var transactionDemand: WriteDemand?
 
   // These limits keep one batch from delaying other clients.
   private static let bytesMax = 256 << 10
@@ -19,40 +21,37 @@ struct RequestBatch {
 
   init() {}
 
-  /// Creates a batch from valid requests.
+  /// Creates a batch from valid commands.
   init(_ requests: some Sequence<Request>) {
-    self.requests = Array(requests)
-    isWrite = self.requests.contains(where: \.isWrite)
-    for request in self.requests {
-      switch request {
-      case .command(let arguments): count(arguments)
-      case .exec(let commands, let options):
-        for arguments in commands { count(arguments) }
-        memoryBytes += options.bytes
+    for request in requests {
+      guard case .command(let arguments) = request else {
+        preconditionFailure("a transaction is never split from its batch")
       }
+      add(arguments, isWrite: request.isWrite)
     }
   }
 
   private mutating func count(_ arguments: [[UInt8]]) {
     memoryBytes += arguments.memoryBytes
     argumentCount += arguments.count
-    deliveryBytes += Self.deliveryBytes(of: arguments)
+    let position = SessionRequest.matches(arguments) ? 4 : 0
+    // Avoid parsing other commands. XREADGROUP and XAUTOCLAIM both have ten letters.
+    guard position < arguments.count, arguments[position].count == 10 else { return }
+    deliveryBytes += Self.demand(of: arguments).deliveryBytes
   }
 
-  /// Returns the memory that a command's deliveries to a consumer group can add to the keyspace. The
-  /// value also stands for their work, so other slow commands have one too.
-  static func deliveryBytes(of arguments: [[UInt8]]) -> Int {
-    let position = SessionRequest.matches(arguments) ? 4 : 0
-    // Avoid parsing other commands. XREADGROUP, XAUTOCLAIM and XRETENTION all have ten letters.
-    guard position < arguments.count, arguments[position].count == 10,
-      case .write(var write)? = try? Command(arguments)
-    else { return 0 }
-    if case .session(.perform(let inner, _)) = write { write = inner }
-    return switch write {
-    case .readGroup(let read): read.growthBytesMax
-    case .autoClaim(let claim): claim.growthBytesMax
-    case .setRetention(.setDefault): deliveryBytesMax
-    default: 0
+  private static func demand(of arguments: [[UInt8]]) -> WriteDemand {
+    var demand = WriteDemand()
+    if case .write(let write)? = try? Command(arguments) { demand.add(write) }
+    return demand
+  }
+
+  /// Returns the demand of one of the requests. This parses a command, so avoid it on the hot path.
+  func demand(of request: Request) -> WriteDemand {
+    if case .command(let arguments) = request {
+      Self.demand(of: arguments)
+    } else {
+      transactionDemand!
     }
   }
 
@@ -78,14 +77,15 @@ struct RequestBatch {
   mutating func add(_ transaction: QueuedTransaction) {
     memoryBytes += transaction.memoryBytes
     argumentCount += transaction.argumentCount
-    deliveryBytes += transaction.deliveryBytes
+    deliveryBytes += transaction.demand.deliveryBytes
+    transactionDemand = transaction.demand
     requests.append(.exec(transaction.commands, transaction.options))
     if transaction.isWrite { isWrite = true }
   }
 
   /// Returns the batch without its first `count` requests, or `nil` if no requests remain.
   func remainder(after count: Int) -> RequestBatch? {
-    count < requests.count ? RequestBatch(requests[count...]) : nil
+    count == requests.count ? nil : count == 0 ? self : RequestBatch(requests[count...])
   }
 
   /// Encodes the batch as the payload of a log entry.

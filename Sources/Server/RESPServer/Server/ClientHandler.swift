@@ -346,11 +346,11 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private func addPart(of reply: StreamedReply, _ bodies: Result<[Bytes], ReplicatedLogError>) {
     reservedPartBytes = 0
     switch bodies.flatMap(reply.encodePart) {
-    case .success(let part): connection.addPart(.large(part), isLast: reply.isComplete)
+    case .success(let part): connection.addPart(part.map { .large($0) }, isLast: reply.isComplete)
     case .failure(let error) where !reply.hasStarted:
       let text =
         "IOERR cannot read stream \(reply.partDescription): \(error.message). Any writes were applied"
-      connection.addPart(.small(.error(text), .resp2), isLast: true)
+      connection.addPart([.small(.error(text), .resp2)], isLast: true)
     // The protocol has no way to end a reply early.
     case .failure(let error):
       return disconnect("cannot read stream \(reply.partDescription): \(error.message)")
@@ -410,8 +410,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   // MARK: CLIENT and INFO support
 
+  /// Whether the client waits for records, and so will get those that are added from now on.
   var isBlockedOnStreams: Bool {
-    if case .poll(let poll) = blockedState { poll.isBlocking } else { false }
+    if case .poll(let poll) = blockedState { poll.blockedSince != nil } else { false }
   }
   /// The number of requests processed on this connection.
   var requestCount: UInt64 { connection.requestCount }

@@ -96,8 +96,8 @@ final class ClientOperation: @unchecked Sendable {
     case readerRegistered
     /// The poll would change a consumer group.
     case needsProposal(NarrowedRead?)
-    /// The first request of the batch is too slow for the state machine lane.
-    case needsCopy(RequestBatch)
+    /// The poll, or the first request of the batch, is too slow for the state machine lane.
+    case needsCopy
     /// The keyspace was read for `WriteAdmission`. The output is `nil` if it is within the limit.
     case checked(KeyspaceUsage, Output?)
     case failure(ReplicatedLogError)
@@ -196,8 +196,10 @@ final class ClientOperation: @unchecked Sendable {
         switch result {
         case .success(let machine):
           let isFull = wasFull || machine.keyspace.usedBytes > limit
-          let requests = batch.requests.prefix {
-            !$0.isWrite || $0.canGrow || rejectsDeliveries && $0.canDeliver
+          let requests = batch.requests.prefix { request in
+            let demand = batch.demand(of: request)
+            return !request.isWrite || demand.canGrow
+              || rejectsDeliveries && demand.deliveryCount > 0
           }
           let output = isFull ? reject(Array(requests), of: batch, machine) : nil
           finishAttempt(with: .checked(machine.usage, output))
@@ -232,36 +234,48 @@ final class ClientOperation: @unchecked Sendable {
 
   private func executeRead(on result: Result<KeyspaceMachine, ReplicatedLogError>) {
     switch result {
-    case .success(let machine): finishAttempt(with: executeRead(on: machine))
+    case .success(let machine): executeRead(on: machine.keyspace, machine.blockedReaders)
     case .failure(let error): finishAttempt(with: .failure(error))
     }
   }
 
-  private func executeRead(on machine: KeyspaceMachine) -> AttemptResult {
-    var keyspace = machine.keyspace
+  /// Executes a read, either on the state machine lane or, without its `readers`, on a copy.
+  private func executeRead(on keyspace: consuming Keyspace, _ readers: BlockedReaders?) {
     keyspace.localTime = service.host.wallClockMilliseconds
+    let steps = readers == nil ? nil : service.options.inlineStepsMax
     switch work {
     case .read(let batch):
-      return execute(batch, on: keyspace, stepsMax: service.options.inlineStepsMax)
+      let stepsMax = steps.map { $0 + $0 * batch.requests.count / 64 } ?? .max
+      finishAttempt(with: execute(batch, on: keyspace, stepsMax: stepsMax))
     case .poll(let request, let reader, _):
-      let reply =
-        switch request.command {
-        case .read(let read): keyspace.execute(read)
-        case .write(let write): keyspace.replyIfUnchanged(by: write)
+      switch keyspace.poll(request.command, stepsMax: steps ?? .max) {
+      case .tooSlow: finishAttempt(with: .needsCopy)
+      case .changesGroup:
+        finishAttempt(with: .needsProposal(NarrowedRead(request, keeping: keyspace.activeSources)))
+      case .reply(let reply):
+        guard reply == .nullArray, let blocking = request.command.blockingRead else {
+          return finishAttempt(with: .success(makeOutput(for: request.batch) { $0(reply) }))
         }
-      guard let reply else {
-        return .needsProposal(NarrowedRead(request, keeping: keyspace.activeSources))
+        // Replace `$` with the stream's current last ID. Evaluating it later would skip records.
+        let read = keyspace.resolvePositions(blocking).withDistinctKeys
+        if let readers { return register(reader, read, with: readers, in: keyspace) }
+        service.log.readWhenAvailable { [self] machine in
+          register(reader, read, with: machine.blockedReaders, in: machine.keyspace)
+        }
       }
-      guard reply == .nullArray, let read = request.command.blockingRead else {
-        return .success(makeOutput(for: request.batch) { emit in emit(reply) })
-      }
-      machine.blockedReaders.add(reader, read, in: keyspace, of: service.log)
-      return .readerRegistered
     case .watch:
-      return .success(
-        Output(replies: [.small(.ok, ticket.version)], watchVersion: keyspace.version))
+      let output = Output(replies: [.small(.ok, ticket.version)], watchVersion: keyspace.version)
+      finishAttempt(with: .success(output))
     case .admit, .write, .evaluateReplies: preconditionFailure("operation is not a read")
     }
+  }
+
+  private func register(
+    _ reader: BlockedReader, _ read: StreamRead, with readers: BlockedReaders, in keyspace: Keyspace
+  ) {
+    // The poll must learn that it is blocked before it can be woken.
+    finishAttempt(with: .readerRegistered)
+    readers.add(reader, read, in: keyspace, of: service.log)
   }
 
   private func execute(_ batch: RequestBatch, on keyspace: Keyspace, stepsMax: Int) -> AttemptResult
@@ -273,16 +287,14 @@ final class ClientOperation: @unchecked Sendable {
         emit($0)
       }
     }
-    return hasReply ? .success(output) : .needsCopy(batch)
+    return hasReply ? .success(output) : .needsCopy
   }
 
-  private func executeOnCopy(_ batch: RequestBatch) {
+  private func executeOnCopy() {
     service.slowReads.add(
       .init(isWanted: { [self] in client.isWaiting(for: ticket) }) { [self] result in
         switch result {
-        case .success(var keyspace):
-          keyspace.localTime = service.host.wallClockMilliseconds
-          finishAttempt(with: execute(batch, on: keyspace, stepsMax: .max))
+        case .success(let keyspace): executeRead(on: keyspace, nil)
         case .failure(let error): finishAttempt(with: .failure(error))
         }
       })
@@ -324,7 +336,7 @@ final class ClientOperation: @unchecked Sendable {
     case .success(let output): finish(with: output)
     case .readerRegistered: if case .poll(_, _, let poll) = work { poll.didBlock() }
     case .needsProposal(let read): if case .poll(_, _, let poll) = work { poll.propose(read) }
-    case .needsCopy(let batch): executeOnCopy(batch)
+    case .needsCopy: executeOnCopy()
     case .checked(let usage, let output):
       service.admission.synchronize(with: usage, at: service.host.now)
       wasChecked = true

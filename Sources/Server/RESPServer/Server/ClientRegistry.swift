@@ -117,6 +117,9 @@ final class ClientRegistry: @unchecked Sendable {
     visit(ids, { $0.drainAndClose() }, then: completeShutdownIfDrained)
   }
 
+  /// Closes each connection after the replies to the requests that have started.
+  func discardRequests() { visit(ids, { $0.closeAfterReplies() }, then: {}) }
+
   func disconnectAll() { visit(ids, { $0.disconnect() }, then: completeShutdownIfDrained) }
 
   private func completeShutdownIfDrained() {

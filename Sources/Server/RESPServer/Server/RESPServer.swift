@@ -29,6 +29,8 @@ package final class RESPServer: Service, @unchecked Sendable {
 
   /// How long connections may drain after `stop()` before they are closed forcibly.
   private static let shutdownGracePeriod = Duration.seconds(5)
+  /// The part of that time in which requests still start. The rest is for their replies.
+  private static let shutdownRequestPeriod = Duration.seconds(1)
 
   /// Creates a server that is not yet listening.
   ///
@@ -111,6 +113,9 @@ package final class RESPServer: Service, @unchecked Sendable {
       service.log.runtime.resign { [self] in
         listener?.close(promise: nil)
         service.clients.beginShutdown()
+        host.execute(at: host.now + Self.shutdownRequestPeriod) { [service] in
+          service.clients.discardRequests()
+        }
         host.execute(at: host.now + Self.shutdownGracePeriod) { [service] in
           service.clients.disconnectAll()
         }

@@ -24,8 +24,10 @@ package struct ServerOptions: Sendable {
   /// The server retries the command until this timeout expires or the client disconnects. The node
   /// must not retry as well, so its `ReplicatedLogOptions.leaderTimeout` must be zero.
   package var leaderTimeout = Duration.seconds(3)
-  /// The work that a batch of reads may do on the state machine lane, in the steps of `ReadBudget`.
-  package var inlineStepsMax = 8192
+  /// The work that a read may do on the state machine lane, in the steps of `ReadBudget`. It is
+  /// small, because the reads of all clients can be ahead of a write. A full pipeline gets 17 times
+  /// as much.
+  package var inlineStepsMax = 512
   /// The service name under which Sentinel clients find the cluster.
   package var sentinelName = "raftlog"
   /// The raftlog version that `INFO` reports.

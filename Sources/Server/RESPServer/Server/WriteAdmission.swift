@@ -79,8 +79,9 @@ final class WriteAdmission: @unchecked Sendable {
     // As in Redis, a command is allowed if it starts within the limit, even if it ends beyond it.
     var (count, growth, hasWrite) = (0, 0, false)
     for request in batch.requests {
-      let canGrow = request.canGrow
-      if canGrow || request.canDeliver {
+      let demand = batch.demand(of: request)
+      let canGrow = demand.canGrow
+      if canGrow || demand.deliveryCount > 0 {
         let limit = canGrow ? limit : limit + min(limit / 8, .max - limit)
         let available = available(below: limit)
         guard isFirst, reservedBytes + growth <= available else {
@@ -89,7 +90,8 @@ final class WriteAdmission: @unchecked Sendable {
           if isFirst { awaitedBytes = available }
           return .wait
         }
-        growth += RequestBatch([request]).growthBytesMax
+        growth +=
+          batch.requests.count == 1 ? batch.growthBytesMax : RequestBatch([request]).growthBytesMax
       }
       count += 1
       hasWrite = hasWrite || request.isWrite

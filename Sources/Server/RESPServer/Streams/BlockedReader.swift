@@ -12,6 +12,8 @@ final class BlockedReader: @unchecked Sendable {
     /// These streams have records for the consumer, so it should propose its `XREADGROUP`. When the
     /// reader is removed, the records that it did not get are passed on.
     case recordsAvailable([StreamRead.Source])
+    /// The wait was ended, and the streams have nothing for the reader.
+    case ended
   }
 
   private enum Stage: UInt8, AtomicRepresentable { case new, registered, canceled }

@@ -36,6 +36,8 @@ package final class BlockedReaders {
     case unlink(BlockedReader)
     /// Wakes readers. The place is nil before the first step.
     case wake(Target, from: Place?)
+    /// Wakes a reader if it has records, and otherwise tells it that its wait has ended.
+    case end(BlockedReader)
     /// Checks every stream of every reader.
     case checkAll
   }
@@ -73,19 +75,22 @@ package final class BlockedReaders {
 
   // MARK: Events
 
-  /// Registers a reader whose read has just returned nothing.
+  /// Registers a reader whose read has returned nothing, possibly on an earlier keyspace. The read
+  /// must have resolved positions and distinct keys.
   func add(
     _ reader: BlockedReader, _ read: StreamRead, in keyspace: Keyspace,
     of node: ReplicatedStateMachine<KeyspaceMachine>
   ) {
     lastID += 1
-    // Replace `$` with the stream's current last ID. If each retry evaluated `$` again, it would
-    // skip the records that were added while the reader waited.
-    guard reader.register(keyspace.resolvePositions(read).withDistinctKeys, id: lastID) else {
-      return
-    }
+    guard reader.register(read, id: lastID) else { return }
     (readers[lastID], self.node) = (reader, node)
     jobs.append(.link(reader))
+    run(in: keyspace)
+  }
+
+  /// Ends a wait after the earlier jobs, which may have records for the reader.
+  func end(_ reader: BlockedReader, in keyspace: Keyspace) {
+    jobs.append(.end(reader))
     run(in: keyspace)
   }
 
@@ -180,6 +185,15 @@ package final class BlockedReaders {
       let start = start ?? Place(group: target.group)
       return wakeNext(of: target, from: start, in: frozen?.keyspace ?? keyspace)
         .map { .wake(target, from: $0) }
+    case .end(let reader):
+      guard reader.isWaiting else { return nil }
+      budget -= Self.wakeBytes + reader.read.memoryBytes
+      let ready = reader.read.sources.first {
+        isReady(place(of: reader, in: $0), of: $0.key, in: keyspace)
+      }
+      reader.notify.take()?(
+        ready.map { event(for: reader, wokenBy: $0.key, in: keyspace) } ?? .ended)
+      return nil
     case .checkAll:
       isCheckQueued = false
       budget -= 256 * readers.count
@@ -216,8 +230,7 @@ package final class BlockedReaders {
 
   /// Wakes one reader or skips one queue. Returns the place at which to continue.
   private func wakeNext(of target: Target, from start: Place, in keyspace: Keyspace) -> Place? {
-    guard
-      let (place, reader) = streams[target.key]?.ascending(from: start).first(where: { _ in true }),
+    guard let (place, reader) = streams[target.key]?.first(from: start),
       target.group == nil || target.group == place.group
     else { return nil }
     guard isReady(place, of: target.key, in: keyspace) else {
@@ -258,7 +271,7 @@ extension StreamRead {
   }
 
   /// The read with one source per key, at the lowest of that key's positions.
-  fileprivate var withDistinctKeys: StreamRead {
+  var withDistinctKeys: StreamRead {
     guard sources.count > 1 else { return self }
     var (read, offsets) = (self, [[UInt8]: Int](minimumCapacity: sources.count))
     read.sources = []

@@ -11,8 +11,8 @@ import RaftTransport
 /// group, so idle consumers write nothing to the log. If another consumer gets the records first, a
 /// blocking read or a `NarrowedRead` starts over.
 ///
-/// Invariant: `end` only cuts a wait short. It has no effect before the streams have been checked or
-/// while a proposal is in flight, because its reply would hide records.
+/// Invariant: `end` only cuts a wait short. A null reply follows a last check of the streams, and no
+/// reply is sent while a proposal is in flight, because either would hide records.
 ///
 /// Use this class only on the event loop.
 final class StreamPoll: @unchecked Sendable {
@@ -28,6 +28,8 @@ final class StreamPoll: @unchecked Sendable {
   private let service: ClientService
 
   private var reader: BlockedReader?
+  /// Whether `reader` has been passed to `BlockedReaders`.
+  private var isRegistered = false
   private var isProposing = false
   /// Whether the latest proposal omitted streams.
   private var isNarrowed = false
@@ -59,21 +61,24 @@ final class StreamPoll: @unchecked Sendable {
       case .recordsAvailable(let sources):
         let narrowed = NarrowedRead(request) { _ in sources }
         host.execute { [self] in propose(narrowed) }
+      case .ended: host.execute { [self] in client.finish(ticket, .nullArray) }
       case .reply(let reply):
         var builder = empty
         if !builder.add(reply) { _ = builder.add(.noReplyMemory) }
         host.execute { [self, output = builder.output] in client.finish(ticket, output) }
       }
     }
-    reader = state
+    (reader, isRegistered) = (state, false)
     ClientOperation(.poll(request, state, self), for: client, ticket, nil, service).start()
   }
 
   /// Starts the timeout, because the reader has been registered. An earlier start would let the
   /// timeout send a null reply before the streams had been checked.
   func didBlock() {
-    guard client.isWaiting(for: ticket), blockedSince == nil else { return }
-    if let pendingEnd { return client.finish(ticket, pendingEnd) }
+    guard client.isWaiting(for: ticket) else { return }
+    isRegistered = true
+    if let reply = pendingEnd.take() { return end(with: reply) }
+    guard blockedSince == nil else { return }
     blockedSince = service.host.now
     guard let timeout = request.command.blockingRead?.blockMilliseconds, timeout > 0 else { return }
     deadline = .init(time: service.host.now + .milliseconds(timeout), clientID: client.id)
@@ -96,8 +101,17 @@ final class StreamPoll: @unchecked Sendable {
 
   /// Ends the command with `reply` as soon as it would wait.
   func end(with reply: Reply) {
-    let isWaiting = blockedSince != nil && !isProposing
-    if isWaiting { client.finish(ticket, reply) } else { pendingEnd = pendingEnd ?? reply }
+    let isFirst = pendingEnd == nil
+    pendingEnd = pendingEnd ?? reply
+    guard isRegistered, !isProposing, let reader else { return }
+    guard reply == .nullArray else { return client.finish(ticket, reply) }
+    guard isFirst else { return }
+    service.log.readImmediately { [self] result in
+      if case .success(let machine) = result {
+        return machine.blockedReaders.end(reader, in: machine.keyspace)
+      }
+      service.host.execute { [self] in if !isProposing { client.finish(ticket, reply) } }
+    }
   }
 
   /// Returns `true` if `output` is that of a proposal that found no records, and the poll continues.

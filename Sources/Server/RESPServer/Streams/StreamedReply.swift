@@ -27,6 +27,8 @@ final class StreamedReply: @unchecked Sendable {
   /// The limits of a part, which bound the time for which it occupies the event loop.
   private static let partBytes = 256 << 10
   private static let partRecordsMax = 1024
+  /// The size from which a field is sent from the cached entry, instead of from a copy per client.
+  fileprivate static let sharedFieldBytesMin = 1 << 20
 
   init(_ reply: Reply, _ version: ProtocolVersion, estimatedSize: Int) {
     var writer = ByteWriter(capacity: 64)
@@ -77,9 +79,10 @@ final class StreamedReply: @unchecked Sendable {
     loader.load(part.compactMap(\.record.location), importedBodies: importedBodies, completion)
   }
 
-  /// Encodes the prepared part, given the result of `loadPart`.
-  func encodePart(bodies: [Bytes]) -> Result<Bytes, ReplicatedLogError> {
-    var writer = ByteWriter(capacity: preparePart())
+  /// Encodes the prepared part in one or more pieces, given the result of `loadPart`.
+  func encodePart(bodies: [Bytes]) -> Result<[Bytes], ReplicatedLogError> {
+    var writer = ByteWriter(capacity: min(preparePart(), 2 * Self.partBytes))
+    var pieces: [Bytes] = []
     let records = exchange(&part, with: [])
     partBodyBytes = 0
     var nextBody = 0
@@ -96,7 +99,7 @@ final class StreamedReply: @unchecked Sendable {
         continue
       }
       do {
-        try writer.writeFields(of: bodies[nextBody])
+        try writer.writeFields(of: bodies[nextBody], after: &pieces)
       } catch {
         let message = "record \(id) in entry \(location.index) is malformed: \(error)"
         return .failure(ReplicatedLogError(.storage, message))
@@ -107,7 +110,7 @@ final class StreamedReply: @unchecked Sendable {
     let end = min(lists.first?.offset ?? frame.count, frameOffset + Self.partBytes)
     if end > frameOffset { writeFrame(upTo: end, to: &writer) }
     hasStarted = true
-    return .success(writer.finish())
+    return .success(pieces + [writer.finish()])
   }
 
   private func writeFrame(upTo offset: Int, to writer: inout ByteWriter) {
@@ -118,8 +121,11 @@ final class StreamedReply: @unchecked Sendable {
 }
 
 extension ByteWriter {
-  /// Writes a record's body as an array of bulk strings.
-  fileprivate mutating func writeFields(of body: Bytes) throws(FormatError) {
+  /// Writes a record's body as an array of bulk strings. At a large field, moves the output so far
+  /// and the field to `pieces`.
+  fileprivate mutating func writeFields(of body: Bytes, after pieces: inout [Bytes])
+    throws(FormatError)
+  {
     let bytes = body.span
     var (offset, count) = (0, 0)
     while offset < bytes.byteCount {
@@ -130,8 +136,14 @@ extension ByteWriter {
     offset = 0
     for _ in 0..<count {
       let field = try bytes.field(at: offset)
-      writeBulk(bytes.extracting(field))
       offset = field.upperBound
+      guard field.count >= StreamedReply.sharedFieldBytesMin else {
+        writeBulk(bytes.extracting(field))
+        continue
+      }
+      writeLine("$", field.count)
+      pieces += [exchange(&self, with: ByteWriter(capacity: 64)).finish(), body[field]]
+      writeCRLF()
     }
   }
 }
