@@ -207,6 +207,12 @@ void raftlog_use_one_malloc_arena(void) {
 #endif
 }
 
+void raftlog_disable_fast_bins(void) {
+#if defined(__GLIBC__)
+  mallopt(M_MXFAST, 0);
+#endif
+}
+
 void raftlog_trim_heap(void) {
 #if defined(__GLIBC__)
   malloc_trim(0);

@@ -73,6 +73,10 @@ raftlog_resources raftlog_get_resources(void);
 /// each further arena. Call it before starting threads. Does nothing without glibc.
 void raftlog_use_one_malloc_arena(void);
 
+/// Makes malloc merge small blocks as they are freed. glibc otherwise merges millions of them in one
+/// later call. Does nothing without glibc.
+void raftlog_disable_fast_bins(void);
+
 /// Returns the heap's free pages to the system. Does nothing without glibc.
 void raftlog_trim_heap(void);
 

@@ -20,8 +20,10 @@ struct MemoryPlan {
   /// The memory for the program, the log's caches, peer buffers and cached session replies.
   private static let fixedBytes = 64 << 20
 
-  /// Reads the limits. Call this before starting threads.
+  /// Reads the limits, and configures the allocator. Call this before starting threads.
   init() {
+    // After thousands of connections have closed, one allocation could hold the event loop for 20 ms.
+    raftlog_disable_fast_bins()
     // An arena keeps its free memory mapped, and the threads of other arenas cannot use it.
     if min(resources.address_space_bytes_max, resources.data_bytes_max) != .max {
       raftlog_use_one_malloc_arena()
