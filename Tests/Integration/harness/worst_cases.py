@@ -379,8 +379,9 @@ STREAM_WRITES = [
     command("max x XGROUP SETID log g000000000001 %", "+OK"),
     command("100 x XRETENTION SETDEFAULT MAXLEN 1#; XRETENTION SETDEFAULT", "+OK"),
     command("XREADGROUP GROUP g <name> STREAMS streams[s#] streams[>]", "*{streams}"),
-    command("XREADGROUP GROUP workers c STREAMS sources[log] sources[%]", "*N"),
-    command("XREADGROUP GROUP workers <name> COUNT 1 STREAMS sources[log] sources[>]", "*N"),
+    # These two deliver records from each of their 10,000 positions.
+    unbounded("XREADGROUP GROUP workers c STREAMS sources[log] sources[%]", "*N"),
+    unbounded("XREADGROUP GROUP workers <name> COUNT 1 STREAMS sources[log] sources[>]", "*N"),
     command("XREADGROUP GROUP workers <name> STREAMS log >", "*1"),
     command("10 x XAUTOCLAIM log workers c 100000000 0 COUNT 100000000", "*3"),
     command("XAUTOCLAIM log workers <name> 0 0 COUNT 100000000", "*3 $N"),
