@@ -265,8 +265,8 @@ package final class NodeHandle: Sendable {
     return await reply.result().get()
   }
 
-  /// Returns whether a peer is connected to this node. Call this on the event loop.
-  package func isConnected(_ peer: NodeID) -> Bool { loop.peers.isConnected(peer) }
+  /// The leader, if it has closed its connection to this node. Use this on the event loop.
+  package var disconnectedLeader: NodeID? { loop.peers.disconnectedLeader }
 
   /// The node's current outage, if there is one.
   package var outage: Outage? { loop.monitor.outage }

@@ -96,11 +96,6 @@ package struct AddressBook {
     pruneInboundPeers()
   }
 
-  /// Returns whether a peer with this ID has an inbound connection.
-  func isConnected(_ peer: NodeID) -> Bool {
-    inboundPeers.contains { $0.address.id == peer && $0.isConnected }
-  }
-
   /// Forgets the inbound peers that have disconnected and are not members. A disconnected member is
   /// kept, because the address that it last advertised is still a candidate for reconnecting.
   private mutating func pruneInboundPeers() {

@@ -23,6 +23,8 @@ final class PeerManager: @unchecked Sendable {
   private var registry = PeerRegistry()
   /// Whether a peer has reported this node's removal since a leader last contacted this node.
   private(set) var isReportedRemoved = false
+  /// The leader, if it has closed its connection and has sent nothing since.
+  private(set) var disconnectedLeader: NodeID?
   let stateLimits: StateLimits
   /// The protocol violation, if any, that the node reported during the current call of `received`.
   private var violation: ProtocolViolation?
@@ -99,10 +101,9 @@ final class PeerManager: @unchecked Sendable {
     return status
   }
 
-  func isConnected(_ peer: NodeID) -> Bool { addresses.isConnected(peer) }
-
   func leaderChanged(to leader: NodeID?) {
     if leader != nil { isReportedRemoved = false }
+    disconnectedLeader = nil
     addresses.setLeader(leader)
     updateConnections()
   }
@@ -238,6 +239,7 @@ extension PeerManager: PeerDelegate {
   }
 
   func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {
+    if disconnectedLeader == packet.envelope.from { disconnectedLeader = nil }
     guard let context else { return }
     violation = nil
     context.step(.received(packet, from: incarnation))
@@ -267,6 +269,7 @@ extension PeerManager: PeerDelegate {
   func connectionLost(_ peer: NodeID) { context?.step(.unreachable(peer)) }
 
   func inboundClosed(_ peer: PeerIdentity) {
+    if peer.id == member?.node.status.leader { disconnectedLeader = peer.id }
     addresses.recordDisconnect(peer.incarnation)
     updateConnections()
     connectionLost(peer.id)

@@ -70,9 +70,7 @@ final class SentinelService: @unchecked Sendable {
         readiness: log.readiness())
       host.execute { [self] in
         var view = view
-        if let leader = view.status?.leader, leader != view.id {
-          view.hasLostLeader = !log.runtime.isConnected(leader)
-        }
+        view.disconnectedLeader = log.runtime.disconnectedLeader
         announce(view) { [self] in
           for waiter in exchange(&waiters, with: []) { waiter(view) }
         }

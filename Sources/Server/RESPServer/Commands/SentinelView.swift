@@ -15,14 +15,15 @@ struct SentinelView: Sendable {
   let id: NodeID
   let status: Status?
   let readiness: Readiness
-  /// Whether the leader has closed its connection. It has probably crashed, and some clients never
+  /// A leader that has closed its connection. It has probably crashed, and some clients never
   /// ask again while they cannot connect to their master.
-  var hasLostLeader = false
+  var disconnectedLeader: NodeID?
 
   /// The node that clients should use, or `nil` unless this node is ready and knows a leader. If
   /// the leader advertises no client address, this node takes its role.
   var master: NodeID? {
-    guard readiness.isReady, !hasLostLeader, let status, let leader = status.leader else {
+    guard readiness.isReady, let status, let leader = status.leader, leader != disconnectedLeader
+    else {
       return nil
     }
     return status.clientAddresses[leader] == nil ? id : leader

@@ -12,7 +12,7 @@ protocol ServerRuntime: Sendable {
   func resign(then completion: @escaping @Sendable () -> Void)
 
   // For `WAIT` and Sentinel.
-  func isConnected(_ peer: NodeID) -> Bool
+  var disconnectedLeader: NodeID? { get }
   func withStatus(_ body: @escaping @Sendable (Status?) -> Void)
 
   // For expiry, log cleaning and writes to a full disk.
