@@ -3,15 +3,23 @@ import Testing
 
 /// Tests leadership transfers, leadership updates and leader services in a simulated cluster.
 @Suite struct LeadershipTests {
-  @Test(arguments: 1...4 as ClosedRange<NodeID>)
-  func stoppingLeaderSkipsAVoterThatHasJustHung(_ offset: NodeID) throws {
+  @Test(arguments: 1...4 as ClosedRange<NodeID>, [false, true])
+  func stoppingLeaderSkipsAVoterThatHasJustHung(_ offset: NodeID, isTransferring: Bool) async throws
+  {
     let cluster = try TestCluster(nodes: 5) { Sum.node($0) }
     let leader = try cluster.leader()
     cluster.advance(by: .seconds(1))
-    cluster.isolate((leader - 1 + offset) % 5 + 1)
+    let hung = (leader - 1 + offset) % 5 + 1
+    cluster.isolate(hung)
     let (runtime, roles) = (cluster[leader].preparedRuntime, Recorded<RoleKind?>())
-    runtime.host.execute { runtime.resign { runtime.withStatus { roles.append($0?.role) } } }
-    cluster.advance(by: .seconds(2))
+    try await cluster.run {
+      async let transfer: Void? =
+        isTransferring ? try? cluster[leader].transferLeadership(to: hung) : nil
+      try await cluster.sleep(for: .milliseconds(1))
+      runtime.host.execute { runtime.resign { runtime.withStatus { roles.append($0?.role) } } }
+      try await cluster.sleep(for: .seconds(2))
+      await transfer
+    }
     #expect(roles.all == [.follower])
   }
 

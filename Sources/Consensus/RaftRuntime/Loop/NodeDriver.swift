@@ -370,10 +370,14 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     guard let member = stage.member,
       let successor = member.node.status.successor(except: triedSuccessors)
     else { return completion() }
-    // A voter that has just hung still looks responsive.
-    triedSuccessors.append(successor)
     let timeout = member.node.operationTimeout
-    member.membership.transferLeadership(to: successor) { [self] _ in
+    member.membership.transferLeadership(to: successor) { [self] outcome in
+      if case .failure(let error) = outcome.result, error.isDuringTransfer {
+        // Wait for the transfer that is in progress.
+        return host.execute(at: host.now + .milliseconds(10)) { [self] in resign(then: completion) }
+      }
+      // A voter that has just hung still looks responsive.
+      triedSuccessors.append(successor)
       forwardingEnd = host.now + timeout
       // The node may be in the middle of a step.
       if !host.execute({ [self] in resign(then: completion) }) { completion() }
