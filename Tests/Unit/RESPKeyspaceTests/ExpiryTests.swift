@@ -86,6 +86,12 @@ import Testing
     #expect(shell.run("EXISTS kept new") == ":2")
   }
 
+  @Test mutating func longKeysExpireInSmallSteps() throws {
+    let name = String(repeating: "k", count: 256 << 10)
+    for i in 1...4 { _ = shell.run("SET \(name)\(i) v PXAT 2000") }
+    #expect(shell.run("@ 2000") == "" && shell.run("DBSIZE") == ":3")
+  }
+
   @Test mutating func defaultRetentionReachesManyStreamsOverSeveralEntries() throws {
     let appends = (1...3000).flatMap { ["XADD s\($0) 1 f v", "XADD s\($0) 2 f v"] }
     _ = try shell.apply(appends.map { .command(Shell.arguments($0)) })

@@ -105,7 +105,7 @@ extension CommandError {
 
 extension Keyspace {
   /// The most keys that one entry removes, trims or sweeps, which bounds its duration.
-  /// Each chunk of records that it removes counts as another key.
+  /// Each chunk of records that it removes counts as another key, and so do 128 bytes of a key.
   private static let expirationsPerEntryMax = 2048
   /// How far the time of an entry may be before `clock` without setting it back, in milliseconds.
   /// Entries are not stamped in exactly the order in which they are appended.
@@ -152,7 +152,7 @@ extension Keyspace {
     } else if (try? hasStream(key)) == true {
       _ = try? modifyStream(key) { _, _ in }
     }
-    expirationBudget -= 1 + before - (before > 0 ? chunkCount(of: key) : 0)
+    expirationBudget -= 1 + key.count / 128 + before - (before > 0 ? chunkCount(of: key) : 0)
   }
 
   /// Returns the number of chunks under a key that count toward `expirationsPerEntryMax`.
