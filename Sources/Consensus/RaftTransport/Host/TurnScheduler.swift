@@ -17,6 +17,8 @@ package final class TurnScheduler: @unchecked Sendable {
     case members
     case otherPeers
     case clients
+    /// Clients whose TLS handshake has not finished. Each can take a millisecond.
+    case handshakes
     /// Commands that visit all clients.
     case administration
     case http

@@ -126,7 +126,7 @@ package final class PeerListener: @unchecked Sendable {
     guard let pacer = connection.pacer, pacer.queue != .members, isMember(connection) else {
       return
     }
-    pacer.promote(connection.channel)
+    pacer.promote(connection.channel, to: .members)
   }
 
   /// Enforces `connectionsPerPeerMax` for the peer that has just identified itself on `connection`,

@@ -20,6 +20,7 @@ package final class ReadPacer: ChannelDuplexHandler {
 
   /// The limit on `TurnScheduler.heldBytes`, apart from one read per connection.
   private static let heldBytesMax = 64 << 20
+  private static let httpReadsMax = 8
 
   package init(_ turns: TurnScheduler, queue: TurnScheduler.Queue) {
     (self.turns, self.queue) = (turns, queue)
@@ -39,10 +40,11 @@ package final class ReadPacer: ChannelDuplexHandler {
     limitReads(of: context.channel, count: 1, bytes: queue == .http ? pieceBytes : 64 << 10)
   }
 
-  /// Lets the connection of a member read more at a time, and start a turn without waiting.
-  func promote(_ channel: any Channel) {
-    queue = .members
-    limitReads(of: channel, count: 4, bytes: 1 << 20)
+  /// Moves a connection whose handshake has finished to another queue. A member also reads more at a
+  /// time, and starts a turn without waiting.
+  package func promote(_ channel: any Channel, to queue: TurnScheduler.Queue) {
+    self.queue = queue
+    if queue == .members { limitReads(of: channel, count: 4, bytes: 1 << 20) }
   }
 
   private func limitReads(of channel: any Channel, count: UInt, bytes: Int) {
@@ -57,7 +59,8 @@ package final class ReadPacer: ChannelDuplexHandler {
     turns.heldBytes += bytes.readableBytes
     held.append(bytes)
     // SwiftNIO reads a half-closed socket to its end, even if no read was requested. The next
-    // handlers have a memory budget for that input.
+    // handlers have a memory budget for that input, except those for HTTP.
+    if queue == .http, held.count > Self.httpReadsMax { return context.close(promise: nil) }
     guard isWaiting, turns.heldBytes > Self.heldBytesMax else { return }
     while !held.isEmpty { passPiece(context) }
     context.fireChannelReadComplete()

@@ -68,6 +68,8 @@ struct TLSContexts: Sendable {
         clients.trustRoots = .certificates(clientRoots + roots)
       }
       clients.minimumTLSVersion = .tlsv12
+      // Idle clients never answer a close_notify, and the replies have been flushed before it.
+      clients.shutdownTimeout = .milliseconds(100)
       var outbound = TLSConfiguration.makeClientConfiguration()
       outbound.minimumTLSVersion = .tlsv13
       outbound.trustRoots = .certificates(roots)

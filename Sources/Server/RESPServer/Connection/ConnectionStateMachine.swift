@@ -218,9 +218,9 @@ struct ConnectionStateMachine: ~Copyable {
     inbox.clear()
   }
 
-  /// Releases all buffered requests and replies after the channel has closed.
+  /// Releases all buffered requests and replies when the channel closes.
   mutating func channelClosed() {
-    state = .closed
+    (state, isClosing) = (.closed, true)
     operationBytes = 0
     remainder = nil
     postponed = nil

@@ -33,6 +33,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var connection: ConnectionStateMachine
   private var blockedState = BlockedState.none
   private var isProcessing = false
+  /// Whether any input has arrived, which shows that a TLS handshake has finished.
+  private var hasInput = false
   /// Whether the handler is waiting for a turn on the event loop.
   private var isYielding = false
   /// Whether the client has half-closed the connection.
@@ -63,6 +65,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var pausedReply: StreamedReply?
   /// The outage because of which the connection closes after its current operation.
   private(set) var eviction: Outage?
+  /// The reply that ends a blocked read once the connection is closing.
+  private var closingReply = Reply.nullArray
   private let connectedAt: Duration
   private var lastReadAt: Duration
 
@@ -115,6 +119,11 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   func channelInactive(context: ChannelHandlerContext) {
+    abandonRequests()
+    service.clients.unregister(self)
+  }
+
+  private func abandonRequests() {
     clearBlockedState()
     writeStallTimer?.cancel()
     drainTimer?.cancel()
@@ -123,10 +132,13 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     pausedReply = nil
     _ = service.clients.charge(-chargedBytes, clientTotal: 0)
     chargedBytes = 0
-    service.clients.unregister(self)
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+    if !exchange(&hasInput, with: true) {
+      try? context.pipeline.syncOperations.handler(type: ReadPacer.self)
+        .promote(context.channel, to: .clients)
+    }
     let bytes = unwrapInboundIn(data)
     service.clients.traffic.inputBytes += bytes.readableBytes
     connection.receive(bytes)
@@ -384,7 +396,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     switch blockedState {
     case .none: break
     case .replication(let task): task.cancel()
-    case .poll(let poll): poll.end(with: .nullArray)
+    case .poll(let poll): poll.end(with: closingReply)
     }
   }
 
@@ -506,6 +518,12 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     process()
   }
 
+  /// Like `drainAndClose`, but a blocked read fails, because a null reply would look like a timeout.
+  func shutDown() {
+    closingReply = .error("CLUSTERDOWN the node is shutting down; resume on another node")
+    drainAndClose()
+  }
+
   /// Discards unprocessed requests and closes the connection after sending the pending replies.
   func closeAfterReplies() { connection.closeAfterReplies() }
 
@@ -537,6 +555,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       service.logger.warning(
         "disconnecting client", metadata: ["address": "\(address)", "reason": "\(reason)"])
     }
+    // With TLS, the channel stays active while it waits for the client's last message.
+    abandonRequests()
     context?.close(promise: nil)
   }
 

@@ -54,7 +54,7 @@ final class ClientRegistry: @unchecked Sendable {
   func register(_ handler: ClientHandler) {
     handlers[handler.id] = handler
     updateGuarantee()
-    if isShuttingDown { handler.drainAndClose() }
+    if isShuttingDown { handler.shutDown() }
   }
 
   func unregister(_ handler: ClientHandler) {
@@ -114,7 +114,7 @@ final class ClientRegistry: @unchecked Sendable {
   /// Closes each connection after it has processed the requests already received.
   func beginShutdown() {
     isShuttingDown = true
-    visit(ids, { $0.drainAndClose() }, then: completeShutdownIfDrained)
+    visit(ids, { $0.shutDown() }, then: completeShutdownIfDrained)
   }
 
   /// Closes each connection after the replies to the requests that have started.

@@ -152,7 +152,8 @@ package final class RESPServer: Service, @unchecked Sendable {
     // close the connection without one.
     guard service.clients.count - DescriptorBudget.rejectedClients < service.options.clientsMax
     else { throw ChannelError.ioOnClosedChannel }
-    try channel.pipeline.syncOperations.addHandler(ReadPacer(service.turns, queue: .clients))
+    let pacer = ReadPacer(service.turns, queue: host.tls == nil ? .clients : .handshakes)
+    try channel.pipeline.syncOperations.addHandler(pacer)
     try host.tls?.addServerHandler(channel, for: .client)
     try channel.pipeline.syncOperations.addHandler(service.makeHandler())
   }
