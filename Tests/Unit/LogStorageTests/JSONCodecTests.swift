@@ -139,15 +139,15 @@ import Testing
     #expect(failure(String.self, #""\x""#) != nil && failure(Data.self, #""?""#) != nil)
     #expect(failure(Item.self, #"{"name":"a","name":"b"}"#) != nil)
     #expect(throws: DecodingError.self) { try LogCodec.json(String.self).decode([34, 255, 34]) }
-    #expect(failure([Int].self, String(repeating: "[", count: 100_000))?.contains("nested") == true)
+    #expect(failure([Int].self, String(repeating: "[", count: 100_000)) != nil)
   }
 
-  /// Damaged input must not trap. What both decoders accept, they must read in the same way.
+  /// Damaged input must not trap, neither in `JSONDecoder` nor in the search for unknown fields.
   @Test func damagedTextDecodesLikeFoundationOrFails() throws {
     let order = Order(
       id: -12, item: Item(name: "a\"\u{1}\n", note: "é"), list: [nil, Item(name: "")],
       byName: ["k": Item(name: "b")], action: .move(to: 3), range: 1...20, shape: .circle(1.5e-7))
-    let codec = LogCodec.json(Order.self, ignoringUnknownFields: true)
+    let codec = LogCodec.json(Order.self)
     let (original, alphabet) = (try codec.encode(order).array, Array(#"{}[]",:\ un01-.e"#.utf8))
     var random = SeededGenerator(seed: 1)
     var comparedCount = 0
@@ -161,10 +161,8 @@ import Testing
       case 2: text.remove(at: offset)
       default: text.removeSubrange(offset...)
       }
-      guard let decoded = try? codec.decode(Bytes(text)),
-        let reference = try? JSONDecoder().decode(Order.self, from: Data(text))
-      else { continue }
-      #expect(decoded == reference)
+      guard let decoded = try? codec.decode(Bytes(text)) else { continue }
+      #expect(try decoded == JSONDecoder().decode(Order.self, from: Data(text)))
       comparedCount += 1
     }
     #expect(comparedCount > 100)

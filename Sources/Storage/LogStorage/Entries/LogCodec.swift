@@ -59,18 +59,11 @@ extension LogCodec where Value: Codable & SendableMetatype {
   ///   - ignoringUnknownFields: Pass `true` for a consumer that needs only some of the fields.
   ///     Never do so for the commands of a state machine, whose replicas could then differ.
   public static func json(_ type: Value.Type, ignoringUnknownFields: Bool = false) -> Self {
-    let encode = { @Sendable (value: Value) in
-      let encoder = JSONEncoder()
-      encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes]
-      return Bytes(try encoder.encode(value))
-    }
+    let coder = JSONCoder<Value>()
     return Self(
-      encode: encode,
-      decodeInPlace: { payload in
-        let document = try JSONDocument(payload.array)
-        let value = try document.decode(type)
-        if !ignoringUnknownFields { try document.requireKnownFields { try encode(value).array } }
-        return value
+      encode: { Bytes(try coder.encode($0)) },
+      decodeInPlace: {
+        try coder.decode(Data($0.array), ignoringUnknownFields: ignoringUnknownFields)
       })
   }
 }

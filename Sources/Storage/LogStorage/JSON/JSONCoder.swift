@@ -1,0 +1,38 @@
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
+/// Converts values with Foundation's JSON coders, and reports the fields that decoding would drop.
+struct JSONCoder<Value: Codable>: Sendable {
+  private let encoder = JSONEncoder()
+  private let decoder = JSONDecoder()
+
+  init() { encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes] }
+
+  func encode(_ value: Value) throws -> Data { try encoder.encode(value) }
+
+  func decode(_ text: Data, ignoringUnknownFields: Bool) throws -> Value {
+    let value: Value
+    do {
+      value = try decoder.decode(Value.self, from: text)
+    } catch DecodingError.keyNotFound(let key, let context) {
+      let message =
+        "the stored JSON has no value for the property `\((context.codingPath + [key]).dotted)`; "
+        + "decoding ignores a default value, so make an added property optional, or read it with "
+        + "decodeIfPresent in init(from:)"
+      throw DecodingError.keyNotFound(
+        key, .init(codingPath: context.codingPath, debugDescription: message))
+    } catch DecodingError.typeMismatch(let type, let context) {
+      // `JSONDecoder` reports an unknown enum case like this, without its name.
+      try JSONOutline.check(Value.self, text: text, written: nil)
+      throw DecodingError.typeMismatch(type, context)
+    }
+    if ignoringUnknownFields { return value }
+    // A value that reproduces its text has lost nothing, which spares most texts the slow check.
+    let written = try encode(value)
+    if written != text { try JSONOutline.check(Value.self, text: text, written: written) }
+    return value
+  }
+}
