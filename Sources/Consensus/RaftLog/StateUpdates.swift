@@ -11,6 +11,8 @@ import ServiceLifecycle
 /// reports. It ends when the node stops or the task's service shuts down gracefully. It throws the
 /// errors of its closure, and `ReplicatedLogError` if the node fails or is removed from the
 /// cluster, or if the task is cancelled.
+///
+/// A new node has no value until it has received the cluster's initial state.
 public struct StateUpdates<Value: Sendable>: AsyncSequence, Sendable {
   let node: ClusterNode
   /// Reads the local state. The result holds the closure's error, which must not cause a retry.

@@ -108,9 +108,12 @@ final class ArchiveOracle: @unchecked Sendable {
     try archive.verify(object)
     guard object.kind == .entries else {
       let boundary = object.kind == .snapshot ? try archive.snapshot(object).header.boundary : nil
-      if boundary?.index ?? 0 != object.previous.index
-        || committed[object.last.index]?.entry.term ?? 0 != object.last.term
-      {
+      // No entry corresponds to the snapshot of a sole founder.
+      let founding = NodeOpener.foundingPosition
+      let term =
+        committed[object.last.index]?.entry.term
+        ?? (object.last.index == founding.index ? founding.term : 0)
+      if boundary?.index ?? 0 != object.previous.index || term != object.last.term {
         oracle.recordViolation("the archived base \(object.name) is not a committed state")
       }
       return 0..<0

@@ -11,6 +11,8 @@ extension StateMachineWorkload {
   func followWrite(on cluster: RuntimeCluster<Self>, _ random: inout SplitMix64) async {
     let (writer, reader) = (cluster.randomNode(&random), cluster.randomNode(&random))
     let (node, oracle) = (cluster.nodes[reader], cluster.oracle)
+    // A node that is never added has no state, so its observers would wait forever.
+    guard (try? await readRegisters(node, .local)) != nil else { return }
     var updates = observeRegisters(node).makeAsyncIterator()
     guard let first = try? await updates.next() else { return }
     let previous = first.values[Self.counter] ?? 0
