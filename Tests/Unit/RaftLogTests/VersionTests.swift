@@ -108,7 +108,7 @@ private struct DatabaseWithoutMigrations<Program: Release>: StoredJournal {
 extension TestCluster {
   /// Waits long enough for a version to be activated, and returns that of each running node.
   fileprivate func activeVersions() async throws -> Set<Int> {
-    advance(by: .seconds(5))
+    advance(by: .seconds(2))
     return try await run { [self] in
       var versions: Set<Int> = []
       for id in nodes where isUp(id) {
@@ -180,7 +180,11 @@ extension TestCluster {
   @Test(arguments: [false, true])
   func memberThatIsDownCanReturnWithItsOldProgram(changesLeader: Bool) async throws {
     let old = try TestCluster(nodes: 5, node: Journal<One>.node)
-    let new = old.withProgram(Journal<Two>.node)
+    let new = old.withProgram {
+      var configuration = $0
+      configuration.requestTimeout = .milliseconds(500)
+      return Journal<Two>.node(configuration)
+    }
     _ = try old.leader()
     for id in 1...4 as ClosedRange<NodeID> { try new.restart(id) }
     let leader = try new.leader()
@@ -192,7 +196,8 @@ extension TestCluster {
     try new.restart(5)
     if changesLeader { try await new.run { try await new[1].transferLeadership(to: 2) } }
     #expect(try await new.activeVersions() == [1])
-    #expect(throws: ReplicatedLogError.self) { try new.perform(2) }
+    let error = #expect(throws: ReplicatedLogError.self) { try new.perform(2) }
+    #expect(error?.code == .inactiveVersion)
     try old.restart(4)
     #expect(try await new.activeVersions() == [1])
     #expect(try old.perform(1, on: 4) == 1)
@@ -213,7 +218,8 @@ extension TestCluster {
   @Test func faultsDuringAnUpgradeLeaveTheReplicasEqual() async throws {
     let old = try TestCluster(node: Journal<One>.node)
     try old.perform(1)
-    let events = try await old.withProgram(Journal<Two>.node).runWithFaults(rounds: 2) {
+    let new = old.withProgram(Journal<Two>.node)
+    let events = try await new.runWithFaults(rounds: 2, clients: 1) {
       try await $0.perform(.random(in: 1...2, using: &$1))
     } comparing: {
       try await $0.read { $0.events }

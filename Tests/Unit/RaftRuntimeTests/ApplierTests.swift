@@ -62,6 +62,16 @@ import Testing
     #expect(results.all == ["2: 3", "read 6", "3: unknown"])
   }
 
+  @Test(arguments: [[], [1], [2], [3]] as [[UInt8]])
+  func logOfAnEarlierFormatIsRefused(firstPayload: [UInt8]) throws {
+    var builder = BatchBuilder(group: UID(high: 1, low: 1), firstIndex: 1)
+    let payload = Bytes(firstPayload)
+    builder.append(payload.span, kind: .noop, term: 1)
+    let stored = StoredBatch(try Batch(builder.finish(.none).body), 1...1)
+    let error = #expect(throws: StateError.self) { try applier.apply([stored]) }
+    #expect(error?.description.contains("format") == true)
+  }
+
   /// A waiter for an entry that is already applied fails, because the output is no longer
   /// available. Other waiters registered in the same call are unaffected.
   @Test func lateWaiterFailsWithoutAffectingItsBatch() throws {
