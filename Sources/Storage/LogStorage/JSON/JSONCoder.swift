@@ -30,9 +30,28 @@ struct JSONCoder<Value: Codable>: Sendable {
       throw DecodingError.typeMismatch(type, context)
     }
     if ignoringUnknownFields { return value }
-    // A value that reproduces its text has lost nothing, which spares most texts the slow check.
+    // A value that reproduces its text, in any order, has lost nothing and needs no slow check.
     let written = try encode(value)
-    if written != text { try JSONOutline.check(Value.self, text: text, written: written) }
+    if written != text, written.unorderedHash != text.unorderedHash {
+      try JSONOutline.check(Value.self, text: text, written: written)
+    }
     return value
+  }
+}
+
+extension Data {
+  /// A hash of JSON text that ignores the order of fields and elements, because a set encodes them
+  /// in any order. It is the sum of the hashes of the parts between brackets and commas.
+  fileprivate var unorderedHash: UInt64 {
+    var (sum, part): (UInt64, UInt64) = (0, 0)
+    for byte in self {
+      switch Unicode.Scalar(byte) {
+      case "[", "]", "{", "}", ",": (sum, part) = (sum &+ part, 0)
+      default:
+        part = (part ^ UInt64(byte)) &* 0x9E37_79B9_7F4A_7C15
+        part ^= part >> 32
+      }
+    }
+    return sum &+ part
   }
 }
