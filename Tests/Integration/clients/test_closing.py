@@ -67,7 +67,7 @@ def test_half_closed_connection_gets_the_available_replies(cluster, transport):
 def block(cluster, node, transport, requests):
     connection = connect(node.client_port, transport)
     connection.sendall(requests)
-    cluster.wait_until(lambda: node.call("INFO")["blocked_clients"] == 1, "the client blocks")
+    cluster.wait_until(lambda: "blocked_clients:1\r" in node.call("INFO"), "the client blocks")
     return connection
 
 

@@ -300,7 +300,9 @@ TRANSACTIONS = [
     command("MULTI; max x XRANGE log - + COUNT 1; EXEC", "*N *1"),
     command("MULTI; queued x XINFO GROUPS log; EXEC", f"*N | {TOO_LARGE}"),
     command("MULTI; INCR n; queued x XPENDING log workers; EXEC", f"*N | {TOO_MANY_STEPS}"),
-    command("MULTI; RAFT SESSION 1 1; INCR n; queued x KEYS *missing; EXEC", f"*N | {TOO_MANY_STEPS}"),
+    command(
+        "MULTI; RAFT SESSION 1 1; INCR n; queued x KEYS *missing; EXEC", f"*N | {TOO_MANY_STEPS}"
+    ),
     command("MULTI; sources x XAUTOCLAIM log workers c 100000000 0; EXEC", "*N *3"),
     command("MULTI; sources x XREADGROUP GROUP workers c STREAMS log 0; EXEC", "*N *1"),
     command("MULTI; queued x DEL missing; EXEC", "*N :0"),
