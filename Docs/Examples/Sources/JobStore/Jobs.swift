@@ -66,7 +66,7 @@ public struct Jobs: PersistentStateMachine {
   }
 
   public func hasData() async throws -> Bool {
-    try await pool.read { db in try !Table("job").isEmpty(db) }
+    try await pool.read { db in try !Table("job").all().isEmpty(db) }
   }
 
   private func execute(_ command: Command, in db: Database) throws -> Int64 {
