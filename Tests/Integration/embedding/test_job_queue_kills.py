@@ -3,6 +3,7 @@
 The sleeps only randomize the moment of a fault and limit the load. No assertion depends on them.
 """
 
+import collections
 import contextlib
 import itertools
 import random
@@ -10,10 +11,11 @@ import sqlite3
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
-from harness.embedded import leader_of, start_cluster
+from harness.embedded import EmbeddedNode, add_node, leader_of, start_cluster
 from harness.process import TIMEOUT, wait_until
 
 
@@ -23,6 +25,8 @@ class Clients:
     def __init__(self, nodes, seed):
         self.nodes, self.seed = nodes, seed
         self.jobs = {}  # The acknowledged job ID of each key.
+        # Clients retry random jobs from `retryable`, and record the job of each acknowledged key.
+        self.retryable, self.retries = [], {}
         self._finish, self._abort = threading.Event(), threading.Event()
 
     @contextlib.contextmanager
@@ -55,14 +59,20 @@ class Clients:
             if rng.randrange(4) == 0:
                 # Repeat an acknowledged request, usually from before a crash or a snapshot.
                 self._add(f"{client}-{rng.randint(max(0, number - 1000), number)}", rng)
+            if self.retryable:
+                key, id = f"{client}-{number}", rng.choice(self.retryable)
+                self.retries[key] = self._request(f"retry {key} {id}", "retried job ", rng)
 
     def _add(self, key, rng):
+        id = self._request(f"add {key} {key}", "added job ", rng)
+        assert id is None or self.jobs.setdefault(key, id) == id, f"{key} was applied twice"
+
+    def _request(self, line, expected, rng):
+        """Returns the job ID in the reply, or None if the test has been aborted."""
         while not self._abort.wait(0.01):
-            reply = rng.choice(self.nodes).ask(f"add {key} {key}") or ""
-            if reply.startswith("added job "):
-                id = int(reply.split()[-1])
-                assert self.jobs.setdefault(key, id) == id, f"{key} was applied twice"
-                return
+            reply = rng.choice(self.nodes).ask(line) or ""
+            if reply.startswith(expected):
+                return int(reply.split()[-1])
 
 
 def restart(node):
@@ -132,9 +142,25 @@ def read_database(node):
     with contextlib.closing(sqlite3.connect(node.directory / "jobs.sqlite")) as db:
         assert db.execute("PRAGMA integrity_check").fetchall() == [("ok",)], node
         return {
-            "jobs": db.execute("SELECT id, task, completions FROM job ORDER BY id").fetchall(),
+            "jobs": db.execute("SELECT * FROM job ORDER BY id").fetchall(),
             "checkpoint": db.execute("SELECT * FROM checkpoint ORDER BY id").fetchall(),
         }
+
+
+def wait_until_idle(nodes):
+    for node in nodes:
+        wait_until(lambda n=node: n.ask("count") == "waiting jobs: 0", "all jobs ran", 5 * TIMEOUT)
+
+    def checkpoints_are_equal():
+        return len({read_database(node)["checkpoint"][0] for node in nodes}) == 1
+
+    # A late election appends an entry, which each node applies in its own time.
+    wait_until(checkpoints_are_equal, "all nodes have applied the same entries")
+
+
+def execute(node, sql, rows=((),)):
+    with contextlib.closing(sqlite3.connect(node.directory / "jobs.sqlite")) as db, db:
+        db.executemany(sql, rows)
 
 
 @pytest.mark.slow
@@ -149,20 +175,73 @@ def test_every_command_is_applied_once_and_the_databases_are_equal(examples, rou
             time.sleep(rng.uniform(0, 0.3))
             fault(nodes, rng)
 
-    for node in nodes:
-        wait_until(lambda n=node: n.ask("count") == "waiting jobs: 0", "all jobs ran", 5 * TIMEOUT)
-
-    def checkpoints_are_equal():
-        return len({read_database(node)["checkpoint"][0] for node in nodes}) == 1
-
-    # A late election appends an entry, which each node applies in its own time.
-    wait_until(checkpoints_are_equal, "all nodes have applied the same entries")
+    wait_until_idle(nodes)
     for node in nodes:
         node.kill()
     first, second, third = map(read_database, nodes)
     # Applying `add` twice would insert a second row, and `finish` would count two completions.
-    assert first["jobs"] == sorted((id, key, 1) for key, id in clients.jobs.items())
+    assert first["jobs"] == sorted((id, key, 1, 0) for key, id in clients.jobs.items())
     assert first == second == third
     ran = {int(line.split()[2]) for node in nodes for line in node.notifications}
     assert ran == set(clients.jobs.values())
     print(f"{len(clients.jobs)} jobs")
+
+
+@pytest.mark.slow
+def test_existing_database_is_replicated_and_upgraded(examples, rounds, rng, seed):
+    old, options = {"JOBS_VERSION": 1}, ("--snapshot-entries", 200)
+    founder = EmbeddedNode(examples / "JobQueue")
+    founder.directory.mkdir()
+    columns = "id INTEGER PRIMARY KEY, task TEXT NOT NULL, completions INTEGER NOT NULL DEFAULT 0"
+    existing = [(id, f"old-{id}", 1) for id in range(1, 100_001)]
+    execute(founder, f"CREATE TABLE job ({columns})")
+    execute(founder, "INSERT INTO job VALUES (?, ?, ?)", existing)
+    founder.env = old
+    founder.start(*options, "--members", founder.member)
+    wait_for_copy(founder, "outgoing")
+    restart(founder)
+
+    nodes = [founder]
+    clients = Clients(nodes, seed)
+
+    def kill_at_random():
+        for _ in rounds(2, extended=10):
+            clients.wait_for_progress()
+            time.sleep(rng.uniform(0, 0.3))
+            rng.choice([kill_leader, kill_any_node, kill_all_nodes])(nodes, rng)
+
+    with clients.running():
+        for id in (2, 3):
+            kill_at_random()
+            nodes.append(add_node(nodes, id, *options))
+        for node in rng.sample(nodes, 3):
+            kill_at_random()
+            wait_until(lambda: "needs version 2" in founder.ask("retry early 1"), "a rejection")
+            node.env = {}
+            restart(node)
+        clients.retryable = range(1, 101)
+        kill_at_random()
+        wait_until(lambda: len(clients.retries) >= 10, "the new command works")
+        kill_at_random()
+
+    wait_until_idle(nodes)
+    retries = collections.Counter(clients.retries.values())
+    jobs = existing + sorted((id, key, 1) for key, id in clients.jobs.items())
+    expected = read_database(founder)
+    assert expected["jobs"] == [(*job, retries[job[0]]) for job in jobs]
+    assert all(read_database(node)["jobs"] == expected["jobs"] for node in nodes)
+
+    victim = rng.choice(nodes)
+    victim.kill()
+    before = read_database(victim)
+    victim.env = old
+    assert victim.start().process.wait(TIMEOUT) != 0
+    assert "supports only version 1" in Path(f"node-{victim.id}.stderr").read_text()
+    assert read_database(victim) == before
+    victim.env = {}
+    victim.start()
+    wait_until(lambda: founder.ask("/verify") == "differing [], unanswered []", "all agree")
+    execute(victim, "UPDATE job SET task = 'changed' WHERE id = 54321")
+    difference = f"differing [{victim.id}], unanswered []"
+    wait_until(lambda: founder.ask("/verify") == difference, "the changed row is found")
+    print(f"{len(clients.jobs)} jobs and {len(clients.retries)} retries")

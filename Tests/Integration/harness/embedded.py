@@ -33,7 +33,7 @@ class EmbeddedNode:
         self.address = f"{HOST}:{free_port()}"
         self.member = f"{id}={self.address}"
         self.directory = Path(f"data-{id}").absolute()
-        self.arguments = []
+        self.arguments, self.env = [], {}
         self.process = None
         self.notifications = []
         self._lock = threading.Lock()
@@ -52,6 +52,7 @@ class EmbeddedNode:
                 stdout=subprocess.PIPE,
                 stderr=self.directory.with_name(f"node-{self.id}.stderr"),
                 bufsize=0,
+                env=self.env,
             )
             self._replies = queue.SimpleQueue()
             self._reader = threading.Thread(
@@ -116,8 +117,9 @@ def leader_of(nodes):
 
 
 def add_node(nodes, id, *arguments, replacing=None):
-    """Starts a node and waits until it is a voter. A replaced node keeps running."""
+    """Starts a node like the first and waits until it is a voter. A replaced node keeps running."""
     new = EmbeddedNode(nodes[0].program, id)
+    new.env = nodes[0].env
     new.start(*arguments, "--members", new.member, "--join", *(node.address for node in nodes))
     command = f"/replace {replacing.id} {new.member}" if replacing else f"/add {new.member}"
     voters = [node.id for node in (*nodes, new) if node is not replacing]

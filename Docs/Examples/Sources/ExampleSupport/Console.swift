@@ -4,7 +4,7 @@ import ServiceLifecycle
 
 /// A service that handles the lines of standard input. It stands in for a network API.
 ///
-/// A line that starts with a slash is a membership command. The service passes every other line to
+/// A line that starts with a slash is a cluster command. The service passes every other line to
 /// a closure.
 public struct Console: Service {
   private let node: ClusterNode
@@ -45,11 +45,14 @@ public struct Console: Service {
       try await node.add(new.id, at: new.address, replacing: old)
     case ("/remove", 2, let old?):
       try await node.remove(old)
+    case ("/verify", 1, _):
+      let result = try await node.verifyReplicas()
+      return Console.write("differing \(result.differing), unanswered \(result.unanswered)")
     case ("/status", 1, _):
       break
     default:
       return Console.write(
-        "error: use /add ID=HOST:PORT, /replace ID ID=HOST:PORT, /remove ID or /status")
+        "error: use /add ID=HOST:PORT, /replace ID ID=HOST:PORT, /remove ID, /verify or /status")
     }
     guard let status = try await node.status() else { return Console.write("status: starting") }
     let voters = status.members.filter(\.suffrage.votes).map(\.id)

@@ -8,7 +8,8 @@ import ServiceLifecycle
 struct JobQueue: AsyncParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Keeps a job queue in a replicated SQLite database, and runs the jobs on the leader.",
-    discussion: "Each line of input is `add KEY TASK`, `count` or a membership command.")
+    discussion:
+      "Each line of input is `add KEY TASK`, `retry KEY ID`, `count` or a cluster command.")
 
   @OptionGroup var node: NodeArguments
   @Option(help: "The number of log entries between snapshots.") var snapshotEntries: UInt64 = 10_000
@@ -30,7 +31,8 @@ struct JobQueue: AsyncParsableCommand {
           continue
         }
         Console.write("running job \(job.id) in term \(leader.term): \(job.task)")
-        try await leader.perform(.finish(id: job.id), idempotencyKey: "finish/\(job.id)")
+        let key = "finish/\(job.id)/\(job.retries ?? 0)"
+        try await leader.perform(.finish(id: job.id), idempotencyKey: key)
       }
     }
 
@@ -40,11 +42,14 @@ struct JobQueue: AsyncParsableCommand {
         let (requestID, task) = (words[1], words[2])
         let id = try await jobs.perform(.add(task: task), idempotencyKey: "add/\(requestID)")
         Console.write("added job \(id)")
+      } else if words.count == 3, words[0] == "retry", let id = Int64(words[2]) {
+        try await jobs.perform(.retry(id: id), idempotencyKey: "retry/\(words[1])")
+        Console.write("retried job \(id)")
       } else if words == ["count"] {
         let count = try await jobs.read { try await $0.waitingCount() }
         Console.write("waiting jobs: \(count)")
       } else {
-        Console.write("error: use `add KEY TASK` or `count`")
+        Console.write("error: use `add KEY TASK`, `retry KEY ID` or `count`")
       }
     }
 

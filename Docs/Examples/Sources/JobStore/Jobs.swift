@@ -6,6 +6,8 @@ import RaftLog
 public struct Job: Decodable, FetchableRecord, Sendable {
   public let id: Int64
   public let task: String
+  /// The column exists since version 2.
+  public let retries: Int?
 }
 
 /// A job queue in SQLite. The output of each command is the ID of its job.
@@ -13,11 +15,12 @@ public struct Jobs: PersistentStateMachine {
   public enum Command: Codable, Sendable {
     case add(task: String)
     case finish(id: Int64)
+    case retry(id: Int64)  // Since version 2.
   }
 
   public let pool: DatabasePool
 
-  /// Opens or creates the database in a directory.
+  /// Opens the database in a directory, or creates it with the schema of version 1.
   public init(directory: String) throws {
     try FileManager.default.createDirectory(atPath: directory, withIntermediateDirectories: true)
     pool = try DatabasePool(path: "\(directory)/jobs.sqlite")
@@ -51,10 +54,14 @@ public struct Jobs: PersistentStateMachine {
   public func apply(_ batch: CommandBatch<Command, Int64>) async throws -> [Int64] {
     try await pool.write { db in
       let outputs = try batch.map { try execute($0.command, in: db) }
-      for row in try batch.checkpoint(outputs).rows {
-        try db.execute(literal: "REPLACE INTO checkpoint VALUES (\(row.id), \(Data(row.value)))")
-      }
+      try save(batch.checkpoint(outputs), in: db)
       return outputs
+    }
+  }
+
+  private func save(_ checkpoint: Checkpoint, in db: Database) throws {
+    for row in checkpoint.rows {
+      try db.execute(literal: "REPLACE INTO checkpoint VALUES (\(row.id), \(Data(row.value)))")
     }
   }
 
@@ -77,7 +84,32 @@ public struct Jobs: PersistentStateMachine {
     case .finish(let id):
       try db.execute(literal: "UPDATE job SET completions = completions + 1 WHERE id = \(id)")
       return id
+    case .retry(let id):
+      try db.execute(
+        literal: "UPDATE job SET completions = 0, retries = retries + 1 WHERE id = \(id)")
+      return id
     }
+  }
+
+  // MARK: Versions
+
+  /// With `JOBS_VERSION=1`, the cluster stays on the old schema, so that it can still go back.
+  public static let supportedVersion =
+    ProcessInfo.processInfo.environment["JOBS_VERSION"] == "1" ? 1 : 2
+
+  public static func requiredVersion(for command: Command) -> Int {
+    if case .retry = command { 2 } else { 1 }
+  }
+
+  public func migrate(to version: Int, checkpoint: Checkpoint) async throws {
+    var migrator = DatabaseMigrator()
+    migrator.registerMigration("v\(version)") { db in
+      if version == 2 {
+        try db.alter(table: "job") { $0.add(column: "retries", .integer).notNull().defaults(to: 0) }
+      }
+      try save(checkpoint, in: db)
+    }
+    try migrator.migrate(pool)
   }
 
   // MARK: Comparison
