@@ -297,7 +297,7 @@ import Testing
             RAFT LEADER
             :1
             RAFT NOPE
-            -ERR unknown subcommand; usage: RAFT SESSION [session number command ...] | STATUS | MEMBERS | LEADER | TRANSFER id | SNAPSHOT | SCRUB | ADD id host:port [LEARNER] | REPLACE old new host:port | PROMOTE id | REMOVE id
+            -ERR unknown subcommand; usage: RAFT SESSION [session number command ...] | STATUS | MEMBERS | LEADER | TRANSFER id | SNAPSHOT | SCRUB | VERIFY | ADD id host:port [LEARNER] | REPLACE old new host:port | PROMOTE id | REMOVE id
             RAFT ADD 7
             -ERR wrong number of arguments for 'raft|add' command
             RAFT ADD 7 nowhere
