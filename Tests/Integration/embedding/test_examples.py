@@ -47,8 +47,8 @@ def check_job_queue(directory):
     wait_until(lambda: node.ask("count") == "waiting jobs: 0", "the job is finished")
     node.stop()
     assert node.notifications == [
-        "running job 1 in term 1: send mail",
-        "running job 2 in term 2: print",
+        "running job 1 in term 2: send mail",
+        "running job 2 in term 3: print",
     ]
 
 
