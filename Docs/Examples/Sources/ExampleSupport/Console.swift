@@ -47,7 +47,8 @@ public struct Console: Service {
       try await node.remove(old)
     case ("/verify", 1, _):
       let result = try await node.verifyReplicas()
-      return Console.write("differing \(result.differing), unanswered \(result.unanswered)")
+      let unanswered = result.unanswered.keys.sorted()
+      return Console.write("differing \(result.differing), unanswered \(unanswered)")
     case ("/status", 1, _):
       break
     default:
