@@ -220,7 +220,7 @@ let package = Package(
       "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO"),
     tests(
       "RaftSimulationTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
-      "RaftSimulation", "SimulatedIO", "TestSupport", arguments),
+      "RaftNode", "RaftSimulation", "SimulatedIO", "TestSupport", arguments),
     tests("RuntimeSimulationTests", "RaftLogToolSupport", "RaftSimulation", "RuntimeSimulation"),
     tests("RaftLogToolSupportTests", "LogBuffers", "LogFormat", "RaftLogToolSupport"),
   ]

@@ -112,7 +112,8 @@ package struct DirectoryCheck {
     let plan: RepairPlan
     do {
       plan = try RepairPlan.make(
-        for: diagnosis, in: disk, accepting: [Loss(first: 1)], keep: keep, using: &random)
+        for: diagnosis, in: disk, accepting: [Loss(first: 1)], acceptsStale: true, keep: keep,
+        using: &random)
     } catch {
       expect(!error.message.isEmpty, "repair was rejected with an empty message")
       return

@@ -26,7 +26,9 @@ struct BackupSource {
     }
     let blocking = scan.findings.filter(\.verdict.preventsOpen)
     guard blocking.isEmpty else { throw LogError(blockedBy: blocking, path: directory.path) }
-    if let loss = scan.diagnosis.pendingLoss { throw loss }
+    if let doubt = try scan.confirmed.doubts(in: directory).first {
+      throw doubt.error(path: directory.path)
+    }
     guard let view = LogView(scan, in: directory) else {
       throw LogError(
         .corrupt, "\(directory.path) has no readable manifest; run `walinspect verify`")

@@ -13,8 +13,8 @@ struct Read: RaftlogCommand {
     abstract: "Prints the payload of each entry on its own line.",
     discussion: """
       The command takes no lock, so it can run while another process appends. It stops at the \
-      first unreadable entry and reports the problem on standard error. Lost vote files are also \
-      reported, but they hold no entries and do not affect the exit status.
+      first unreadable entry and reports the problem on standard error. It also fails if it cannot \
+      prove that the printed entries are current.
       """)
 
   @OptionGroup var data: DataOptions
@@ -61,6 +61,9 @@ struct Read: RaftlogCommand {
         max(status, Self.exitStatus(scan.findings)), prefix + error.message + advice)
     }
     let status = Self.exitStatus(scan.findings)
+    if let doubt = try scan.confirmed.doubts(in: directory, about: range.indices).first {
+      throw CommandFailure(max(status, .corrupt), "\(data.path): \(doubt)\(advice)")
+    }
     // Damage takes precedence, because it may be the reason that the log is too short.
     if let from = range.from, from > view.lastIndex + 1, !follow, status == .clean {
       throw LogError(

@@ -214,7 +214,8 @@ class TestMissingManifest:
         (sample.path / second["file"]).unlink()
         [listed] = select(self.inspect("ls", "--json", sample), file=first["file"])
         assert listed["lastIndex"] == first["lastIndex"]
-        assert has_line(walinspect("terms", sample).stderr, f"term.* {second['firstIndex']}-")
+        terms = walinspect("terms", sample, status=Exit.CORRUPT)
+        assert has_line(terms.stderr, f"term.* {second['firstIndex']}-")
 
 
 def header_checksum(file):

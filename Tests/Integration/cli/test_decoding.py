@@ -9,7 +9,7 @@ import pytest
 from harness.cluster import Node
 from harness.faults import overwrite
 from harness.output import has_line, quiet
-from harness.process import raftlog, spawn, wait_until, walinspect
+from harness.process import Exit, raftlog, spawn, wait_until, walinspect
 from harness.resp import Connection, encode
 from harness.sample import select
 
@@ -94,7 +94,7 @@ def test_key_selects_the_requests_that_involve_it(node):
 
 def test_key_does_not_hide_corruption(sample):
     first = sample.corrupt_last_batch()
-    text = walinspect("dump", sample, "--key", "k").stdout
+    text = walinspect("dump", sample, "--key", "k", status=Exit.CORRUPT).stdout
     assert "corrupt: " in text and has_line(text, f"entry {first}: .*, corrupt, keys unknown")
     assert "entry 1:" not in text
 

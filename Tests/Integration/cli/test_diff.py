@@ -10,9 +10,8 @@ def differences(*arguments):
     return walinspect("diff", *arguments, status=1)
 
 
-def test_log_equals_itself_and_its_segments(intact):
-    for other in (intact, intact.first_segment):
-        assert quiet(walinspect("diff", intact, other)).lines[-1].endswith("equal")
+def test_log_equals_itself(intact):
+    assert quiet(walinspect("diff", intact, intact)).lines[-1].endswith("equal")
 
 
 def test_different_payloads_differ(intact, log):

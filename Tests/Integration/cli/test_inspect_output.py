@@ -110,7 +110,7 @@ def repair_last_batch(log):
 
 
 def repair_manifest(log):
-    walinspect("repair", log, "--apply")
+    walinspect("repair", log, "--apply", "--accept-stale")
 
 
 @pytest.mark.parametrize(

@@ -21,8 +21,9 @@ def losses(log):
     return [(loss["firstIndex"], loss["lastIndex"]) for loss in plan(log)["losses"]]
 
 
-def apply(log, *accepted, **options):
+def apply(log, *accepted, stale=False, **options):
     arguments = [part for loss in accepted for part in ("--accept-loss", loss)]
+    arguments += ["--accept-stale"] * stale
     return walinspect("repair", log, "--apply", *arguments, **options)
 
 
@@ -44,7 +45,7 @@ def test_tools_report_entries_that_a_lost_write_may_have_replaced(log, later):
     assert any("entries 1-2 may be stale" in note for note in plan(log)["notes"])
     result = walinspect("diff", log, earlier, status=Exit.CORRUPT)
     assert "may be stale" in result.stderr and "equal" not in result.stdout
-    entries = [r for r in walinspect("dump", "--json", log).records if r["type"] == "entry"]
+    entries = select(walinspect("dump", "--json", log, status=Exit.CORRUPT), type="entry")
     assert [entry["status"] for entry in entries] == ["unproven"] * 2 + ["live"] * len(later)
 
 
@@ -83,12 +84,12 @@ class TestLossWithUnknownEnd:
     def test_smaller_ranges_do_not_accept_it(self, sample, first):
         before = sample.fingerprint()
         for accepted in (first, f"{first}-800", f"{first}-999999", f"{first + 1}-"):
-            result = apply(sample, accepted, status=Exit.CORRUPT)
+            result = apply(sample, accepted, stale=True, status=Exit.CORRUPT)
             assert has_line(result.stderr, rf"--accept-loss {first}-(?!\d)")
         assert sample.fingerprint() == before
 
     def test_open_range_accepts_it(self, sample, first):
-        apply(sample, f"{first}-")
+        apply(sample, f"{first}-", stale=True)
         assert sample.read().stdout == numbers(1, first - 1)
 
 
@@ -99,7 +100,7 @@ def test_separate_losses_keep_the_entries_between_them(sample):
     assert losses(sample) == [(1, head), (tail, None)]
     result = apply(sample, f"1-{head}", status=Exit.CORRUPT)
     assert has_line(result.stderr, rf"--accept-loss 1-{head} --accept-loss {tail}-(?!\d)")
-    apply(sample, f"1-{head}", f"{tail}-")
+    apply(sample, f"1-{head}", f"{tail}-", stale=True)
     assert sample.read().stdout == numbers(head + 1, tail - 1)
 
 
@@ -118,7 +119,8 @@ def test_corruption_in_the_middle_shows_the_cost_of_keeping_each_side(sample):
 
 def test_missing_manifest_is_rebuilt_without_loss(sample):
     sample.remove_manifests()
-    apply(sample)
+    assert "--accept-stale" in apply(sample, "1-", status=Exit.CORRUPT).stderr
+    apply(sample, stale=True)
     assert sample.read().stdout == numbers(1, 800)
 
 

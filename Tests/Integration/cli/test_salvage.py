@@ -9,7 +9,7 @@ import pytest
 from harness.faults import overwrite
 from harness.log import Log
 from harness.output import has_line, quiet, reported_gaps
-from harness.process import REPOSITORY, Exit, walinspect
+from harness.process import REPOSITORY, Exit, raftlog, walinspect
 from harness.sample import FIRST_FRAME, numbers, select
 
 
@@ -53,6 +53,14 @@ def test_segment_that_cannot_be_opened_is_a_gap(sample, has_manifest):
     assert reported_gaps(salvage(sample))
 
 
+def test_single_segment_is_in_doubt_because_it_cannot_show_later_truncations(sample):
+    segment = sample.first_segment
+    raftlog("truncate", "--data", sample, "--after", 50)
+    assert salvage(sample, Exit.OK).stdout == numbers(1, 50)
+    for command in ["salvage", "--to", "-"], ["dump"], ["terms"], ["diff", segment]:
+        assert "may be stale" in walinspect(*command, segment, status=Exit.CORRUPT).stderr
+
+
 @pytest.mark.parametrize("size", [4096, 6000, 8000, 8192, 8704, 12288])
 def test_truncated_detached_segment_is_a_gap_with_unknown_end(intact, size):
     """The writer reserves space for the footer, so a file without that space was truncated."""
@@ -79,8 +87,8 @@ class TestMissingManifest:
     def remove(self, sample):
         sample.remove_manifests()
 
-    def test_all_entries_are_recovered_with_a_caveat(self, sample):
-        result = salvage(sample, Exit.OK)
+    def test_all_entries_are_recovered_but_in_doubt(self, sample):
+        result = salvage(sample)
         assert result.stdout == numbers(1, 800)
         assert "manifest" in result.stderr.splitlines()[0]
         assert has_line(result.stderr, "^walinspect: note: .*manifest")

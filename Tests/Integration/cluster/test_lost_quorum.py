@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from harness.faults import zero_pages
 from harness.log import Log
-from harness.process import Exit, raftlog, walinspect
+from harness.process import Exit, raftlog, wait_until, walinspect
 
 VALUES = {"key1": "1", "key2": "2", "key3": "3", "after-snapshot": "4"}
 
@@ -110,7 +111,8 @@ def recover_accepting_loss(node):
     for too_little in [], ["--accept-loss", first]:
         refusal = recover_quorum(node, "--into", "new", *too_little, status=Exit.CORRUPT)
         assert f"--accept-loss {loss}" in refusal.stderr
-    recover_quorum(node, "--into", "new", "--accept-loss", loss)
+    stale = re.findall("--accept-stale", plan)
+    recover_quorum(node, "--into", "new", "--accept-loss", loss, *stale)
     assert node.log.fingerprint() == before
     start_recovered(node)
     return plan
@@ -153,6 +155,24 @@ def test_recovery_keeps_the_prefix_before_an_entry_without_intact_copy(cluster, 
         None,
         None,
     ]
+
+
+def test_entries_that_a_lost_write_may_have_replaced_need_consent_after_a_restart(cluster):
+    node = cluster.start()[1]
+    write(node, "first", "kept")
+    write(node, "second", "erased")
+    cluster.converge()
+    cluster.stop()
+    segment, offset = node.log.find(b"erased")
+    zero_pages(segment, offset)
+    (node.log.path / "watermark").unlink()  # It has the commit hint.
+    node.start()
+    wait_until(node.status, "the node has started")
+    node.stop()
+    refusal = recover_quorum(node, "--into", "new", "--accept-loss", "1-", status=Exit.CORRUPT)
+    assert "--accept-stale" in refusal.stderr and not Path("new").exists()
+    recover_accepting_loss(node)
+    assert node.call("GET", "first") == "kept"
 
 
 def test_recovery_without_initial_snapshot_needs_id_and_address(cluster):

@@ -21,8 +21,8 @@ def tear_tail(log, last_text):
     return segment
 
 
-def statuses(log):
-    records = walinspect("dump", "--json", log).records
+def statuses(log, status=Exit.CORRUPT):
+    records = walinspect("dump", "--json", log, status=status).records
     return [(r["index"], r["status"]) for r in records if r["type"] == "entry"]
 
 
@@ -54,7 +54,7 @@ def test_member_entries_before_a_lost_write_stay_readable(cluster):
     cluster.leader().call("SET", "key", "value-last")
     node.stop()
     assert b"RLFOOTR" not in segment.read_bytes()
-    intact = statuses(node.log)
+    intact = statuses(node.log, Exit.OK)
     overwrite(segment, page_of(node.log, b"value-second"), bytes(512))
 
     damaged = statuses(node.log)
@@ -117,7 +117,7 @@ def test_repair_does_not_restore_entries_that_readers_omit(log):
     segment, start = log.segments()[0], page_of(log, b"deleted") + PAGE
     overwrite(segment, start, bytes(segment.stat().st_size - start))
     assert log.read(status=Exit.CORRUPT).lines == ["kept"]
-    walinspect("repair", "--apply", log, "--accept-loss", "2-")
+    walinspect("repair", "--apply", log, "--accept-loss", "2-", "--accept-stale")
     assert log.read().lines == ["kept"]
 
 
@@ -143,3 +143,29 @@ def test_copy_with_a_corrupt_append_is_not_redundant(log):
     overwrite(*log.find(b"second"), b"X")
     remove_manifests(log)
     assert "would discard" in walinspect("repair", "--apply", log, status=Exit.CORRUPT).stderr
+
+
+def test_append_to_the_segment_that_a_repair_created_is_not_lost_silently(log):
+    log.append(["first"])
+    log.append(["second"])
+    overwrite(*log.find(b"second"), b"X")
+    walinspect("repair", "--apply", log, "--accept-loss", "2")
+    log.append(["third"])
+    segment = log.find(b"third")[0]
+    # Only the watermark still shows that the segment was used.
+    overwrite(*log.find(b"third"), b"X")
+    overwrite(segment, PAGE, b"X" * 128)
+    remove_manifests(log)
+    refusal = walinspect("repair", "--apply", log, "--accept-stale", status=Exit.CORRUPT)
+    assert "would discard entries from 2 onward" in refusal.stderr
+
+
+def test_segment_without_header_or_manifest_may_have_replaced_entries(log):
+    log.append([FILLER])
+    log.append(["old"])
+    tear_tail(log, b"old")
+    log.append(["last"])
+    raftlog("truncate", "--data", log, "--after", 1)
+    overwrite(log.segments()[-1], 0, bytes(PAGE))
+    remove_manifests(log)
+    check_doubted(log, 2, "--accept-loss", "1-")

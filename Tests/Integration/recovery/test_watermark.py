@@ -71,7 +71,7 @@ def test_standalone_log_with_zeroed_tail_opens_only_after_the_loss_is_accepted(l
     walinspect("repair", log, "--apply", "--accept-loss", "3-4", status=Exit.CORRUPT)
     assert log.fingerprint() == before
 
-    walinspect("repair", log, "--apply", "--accept-loss", "3-")
+    walinspect("repair", log, "--apply", "--accept-loss", "3-", "--accept-stale")
     assert log.opens()
     log.append(["new"])
     assert log.read().lines == ["first", "second", "new"]

@@ -138,10 +138,13 @@ import Testing
     try expectPossiblyTruncated(log, 1...18)
   }
 
-  private func planRepair(_ log: LogFixture, accepting: [Loss]) throws -> RepairPlan {
+  private func planRepair(_ log: LogFixture, accepting: [Loss], acceptsStale: Bool = false) throws
+    -> RepairPlan
+  {
     var generator = SeededGenerator(seed: 3)
     return try RepairPlan.make(
-      for: try log.diagnose(.full), in: log.disk, accepting: accepting, keep: .before,
+      for: try log.diagnose(.full), in: log.disk, accepting: accepting, acceptsStale: acceptsStale,
+      keep: .before,
       using: &generator)
   }
 
@@ -155,7 +158,7 @@ import Testing
     try log.segment.zero(frame.range)
     let plan = try planRepair(log, accepting: [])
     #expect(plan.losses.isEmpty && plan.stale == [Loss(1...18)] && plan.steps.isEmpty)
-    #expect(try !planRepair(log, accepting: plan.stale).steps.isEmpty)
+    #expect(try !planRepair(log, accepting: [], acceptsStale: true).steps.isEmpty)
   }
 
   @Test func repairAcrossLostSyncMarkerNeedsNoConfirmation() throws {
@@ -163,16 +166,29 @@ import Testing
     try log.segment.appendEntry(durable: 4)
     try log.close()
     try log.segment.zero(frame.range)
-    #expect(try log.diagnose(.full).possiblyStale(in: log.disk).isEmpty)
+    #expect(try log.diagnose(.full).doubts(in: log.disk).isEmpty)
     #expect(try !planRepair(log, accepting: []).steps.isEmpty)
   }
 
-  /// Accepting the loss does not suppress the warning.
-  @Test func repairPlanWarnsAboutPossiblyStaleEntries() throws {
+  @Test(arguments: [false, true])
+  func acceptingALossDoesNotAcceptStaleEntries(isClosed: Bool) throws {
     var (log, frame) = try makeTruncatedLog()
-    try log.close()
-    try log.segment.flipBit(at: frame.offset + 17)
-    let plan = try planRepair(log, accepting: [Loss(first: 19)])
+    if isClosed { try log.close() }
+    for offset in [17, 25] { try log.segment.flipBit(at: frame.offset + offset) }
+    #expect(
+      try log.diagnose().doubts(in: log.disk).map(\.entries) == [Loss(1...18), Loss(first: 19)])
+    let plan = try planRepair(log, accepting: [Loss(first: 1)])
+    #expect(plan.stale == [Loss(1...18)] && plan.steps.isEmpty)
     #expect(plan.notes.contains { $0.contains("entries 1-18 may be stale") })
+  }
+
+  /// The frame's header is intact, and shows that it replaced nothing.
+  @Test(arguments: [false, true])
+  func corruptLastPayloadCastsNoDoubtOnEarlierEntries(isClosed: Bool) throws {
+    var (log, frame) = try makeLog { try $0.appendEntry(600, durable: 3) }
+    if isClosed { try log.close() }
+    try log.segment.flipBit(at: frame.offset + Layout.frameHeader + Layout.bodyHeader + 3)
+    #expect(try log.diagnose().doubts(in: log.disk, about: 1...18).isEmpty)
+    #expect(try planRepair(log, accepting: [Loss(19...19)]).isAccepted)
   }
 }

@@ -16,6 +16,7 @@ import Testing
     var generator = SeededGenerator(seed: 17)
     let plan = try RepairPlan.make(
       for: try LogFixture.diagnose(disk, depth: .full), in: disk, accepting: accepting,
+      acceptsStale: true,
       keep: keep, using: &generator)
     var executor = DiskExecutor(directory: disk)
     try executor.run(plan.steps)

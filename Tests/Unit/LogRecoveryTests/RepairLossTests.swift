@@ -123,6 +123,7 @@ private enum InjectedFault: CaseIterable {
     var generator = SeededGenerator(seed: 17)
     return try RepairPlan.make(
       for: try LogFixture.diagnose(disk, depth: .full), in: disk, accepting: accepting,
+      acceptsStale: true,
       keep: keep, using: &generator)
   }
 
@@ -209,7 +210,7 @@ private enum InjectedFault: CaseIterable {
       tried += 1
       withMultipleLosses += plan.losses.count > 1 ? 1 : 0
       func isAccepted(_ accepted: [Loss]) throws -> Bool {
-        try planRepair(original.log.disk, .before, accepting: accepted + plan.stale).isAccepted
+        try planRepair(original.log.disk, .before, accepting: accepted).isAccepted
       }
       #expect(!plan.isAccepted && plan.steps.isEmpty, "\(summary)")
       #expect(try isAccepted(plan.losses), "\(summary): \(plan.losses)")

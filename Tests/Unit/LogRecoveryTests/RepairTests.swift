@@ -134,6 +134,7 @@ struct RepairTests {
     var generator = SeededGenerator(seed: 17)
     let plan = try RepairPlan.make(
       for: try LogFixture.diagnose(disk, depth: .full), in: disk, accepting: accepting,
+      acceptsStale: true,
       keep: keep, using: &generator)
     var executor = DiskExecutor(directory: disk)
     try executor.run(plan.steps)
@@ -212,7 +213,7 @@ struct RepairTests {
     let untouched = try log.disk.contents()
     let plan = try repair(log.disk, keep)
     #expect(plan.stale.isEmpty || losesManifests(scenario))
-    if !plan.losses.isEmpty || !plan.stale.isEmpty {
+    if !plan.losses.isEmpty {
       #expect(!plan.isAccepted && plan.steps.isEmpty)
       #expect(try log.disk.contents() == untouched)
       let accepted = try repair(log.disk, keep, accepting: [Loss(first: 1)])
@@ -527,9 +528,8 @@ struct RepairTests {
     let kept = try entries(log.disk)
     #expect(kept.map(\.index) == Array(1...11))
     try removeManifests(log.disk)
-    // Without a footer, nothing shows that no frame is missing from the end of the second segment.
-    let plan = try repair(log.disk, accepting: [Loss(5...7)])
-    #expect(plan.isAccepted && plan.losses.isEmpty && plan.stale == [Loss(5...7)])
+    let plan = try repair(log.disk)
+    #expect(plan.isAccepted && plan.losses.isEmpty && plan.stale == [Loss(1...11)])
     let state = try #require(try log.diagnose().evidence.manifest).state
     #expect(state.segments.map(\.uid) == log.state.segments.map(\.uid))
     #expect(state.segments.map(\.end) == log.state.segments.map(\.end))
@@ -590,8 +590,8 @@ struct RepairTests {
       header: SegmentFixture.header(firstIndex: 4, salt: 5, sequence: 9, group: log.state.group))
     let kept = try entries(log.disk)
     try removeManifests(log.disk)
-    let plan = try repair(log.disk, accepting: [Loss(4...6)])
-    #expect(plan.losses.isEmpty && plan.stale == [Loss(4...6)])
+    let plan = try repair(log.disk)
+    #expect(plan.losses.isEmpty && plan.stale == [Loss(1...6)])
     #expect(try entries(log.disk) == kept && kept.count == 6)
     try expectWritable(log.disk, preserving: kept)
   }
@@ -721,9 +721,8 @@ struct RepairTests {
         firstIndex: 6, salt: 6, sequence: next.header.sequence + 1, group: log.state.group))
     try third.appendEntry()
     #expect(try log.diagnose().blockingFindings.map(\.verdict) == [.unlistedContinuation])
-    // The first two segments have neither a footer nor a recorded end.
-    let plan = try repair(log.disk, accepting: [Loss(1...5)])
-    #expect(plan.losses.isEmpty && plan.stale == [Loss(1...5)])
+    let plan = try repair(log.disk)
+    #expect(plan.losses.isEmpty && plan.stale == [Loss(1...6)])
     try expectValidManifest(log.disk)
     let kept = try entries(log.disk)
     #expect(kept.map(\.index) == [1, 2, 3, 4, 5, 6])

@@ -34,7 +34,8 @@ import Testing
   ) throws -> RepairPlan {
     var generator = SeededGenerator(seed: 17)
     let plan = try RepairPlan.make(
-      for: try log.diagnose(.full), in: log.disk, accepting: accepting, keep: keep,
+      for: try log.diagnose(.full), in: log.disk, accepting: accepting, acceptsStale: true,
+      keep: keep,
       using: &generator)
     var executor = DiskExecutor(directory: log.disk)
     try executor.run(plan.steps)

@@ -245,7 +245,7 @@ import Testing
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk))
     #expect(!diagnosis.blockingFindings.isEmpty)
     let plan = try RepairPlan.make(
-      for: diagnosis, in: disk, accepting: [], keep: .before, using: &random)
+      for: diagnosis, in: disk, accepting: [], acceptsStale: true, keep: .before, using: &random)
     #expect(plan.isAccepted)
     var executor = DiskExecutor(directory: disk)
     try executor.run(plan.steps)

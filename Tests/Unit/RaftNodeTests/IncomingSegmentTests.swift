@@ -124,7 +124,8 @@ import Testing
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(fixture.disk, depth: .full))
     var random = SplitMix64(seed: 1)
     let plan = try RepairPlan.make(
-      for: diagnosis, in: fixture.disk, accepting: [], keep: .before, using: &random)
+      for: diagnosis, in: fixture.disk, accepting: [], acceptsStale: true, keep: .before,
+      using: &random)
     #expect(plan.losses.allSatisfy { $0.first > 9 })
   }
 

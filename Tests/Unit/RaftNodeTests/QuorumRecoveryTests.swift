@@ -98,6 +98,11 @@ import Testing
     let recovery = try QuorumRecovery(from: fixture.disk)
     #expect(recovery.last.index == 9 && recovery.loss == Loss(first: 10))
     try createCluster(recovery)
+    // Only the commit hint shows that the lost writes replaced nothing after the snapshot.
+    #expect(try recovery.staleEntries().entries.isEmpty)
+    try fixture.disk.remove(WatermarkRecord.fileName)
+    guard names == ManifestHeader.names else { return }
+    #expect(try QuorumRecovery(from: fixture.disk).staleEntries().entries == [Loss(6...9)])
   }
 
   @Test func existingLossRecordMustBeAccepted() throws {

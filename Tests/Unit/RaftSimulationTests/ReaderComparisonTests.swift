@@ -3,6 +3,7 @@ import LogFormat
 import LogIO
 import LogRecovery
 import LogStorage
+import RaftNode
 import RaftSimulation
 import SimulatedIO
 import TestSupport
@@ -81,6 +82,9 @@ private struct ReplacedLog {
       add("\(name) flipped", offset..<offset + 1) { $0 ^ 1 }
     }
     flip("header", at: 40)
+    add("header erased", 0..<Layout.segmentHeader) { _ in 0 }
+    add("frames erased", Layout.segmentHeader..<bytes.count) { _ in 0 }
+    faults.append(Fault(name: "\(segment) removed") { $0.files.removeAll { $0.name == file } })
     for offset in stride(from: Layout.segmentHeader, to: bytes.count, by: Layout.page) {
       let page = bytes[offset..<bytes.count]
       guard let frame = try? Frame(decoding: page.span, seed: FrameSeed(salt: record.salt)) else {
@@ -89,6 +93,7 @@ private struct ReplacedLog {
       let (name, body) = ("frame \(frame.ordinal)", offset + Layout.frameHeader)
       flip("\(name) header", at: offset + 20)
       add("\(name) zeroed", offset..<offset + Layout.sector) { _ in 0 }
+      add("\(name) and the rest erased", offset..<bytes.count) { _ in 0 }
       guard frame.kind == .batch else { continue }
       add("\(name) header zeroed", offset..<body) { _ in 0 }
       flip("\(name) batch header", at: body + 24)
@@ -112,22 +117,26 @@ private struct ReplacedLog {
     ]
   }
 
-  /// Applies faults, compares the readers, and checks the result of `salvage` against the true log.
-  /// Returns the indexes that `salvage` misses.
+  /// Returns a copy of the directory with the named faults.
+  func damaged(_ names: String...) throws -> DiskState {
+    var damaged = image
+    for name in names { try #require(faults.first { $0.name == name }).apply(&damaged) }
+    return damaged.state
+  }
+
+  /// Applies faults, and compares the readers with each other and with the true log. Returns the
+  /// indexes that `salvage` misses.
   @discardableResult
   func check(_ faults: [Fault]) -> [LogIndex]? {
     var damaged = image
     for fault in faults { fault.apply(&damaged) }
     let context = faults.map(\.name).joined(separator: " + ")
     do {
-      let oracle = try ReaderOracle(damaged.state)
+      let oracle = try ReaderOracle(damaged.state, truth: entries)
       let results = Dictionary(uniqueKeysWithValues: oracle.results).mapValues(Set.init)
       let salvaged = results["salvage"] ?? []
       let recovered = results["recover-quorum"] ?? []
       #expect(recovered.intersection(entries).isSubset(of: salvaged), "\(context)")
-      #expect(oracle.salvageStatus != 0 || salvaged == Set(entries), "\(context)")
-      let repaired = Set(oracle.unconfirmedRepair ?? [])
-      #expect(repaired.isSubset(of: entries), "\(context)")
       return entries.filter { !salvaged.contains($0) }.map(\.position.index)
     } catch {
       Issue.record("\(context): \(error)")
@@ -171,10 +180,40 @@ private struct ReplacedLog {
   func salvageReadsSegmentsThatAnOutdatedManifestOmits(isMember: Bool) throws {
     let log = try ReplacedLog(isMember: isMember)
     #expect(try log.check("manifests outdated") == [])
-    // Nothing shows where such a log ended, so the export must not count as complete.
-    var damaged = log.image
-    try #require(log.faults.first { $0.name == "manifests outdated" }).apply(&damaged)
-    #expect(try ReaderOracle(damaged.state).salvageStatus == 2)
+  }
+
+  @Test(arguments: [false, true])
+  func everyToolSucceedsOnAnIntactLog(isMember: Bool) throws {
+    let log = try ReplacedLog(isMember: isMember)
+    let tools = ["read", "salvage", "dump", "repair"] + (isMember ? ["recover-quorum"] : [])
+    let oracle = try ReaderOracle(log.image.state, truth: log.entries)
+    #expect(oracle.successes == tools + tools.map { $0 + " after a restart" })
+    #expect(throws: SimulationFailure.self) {
+      try ReaderOracle(log.image.state, truth: log.entries.dropLast())
+    }
+  }
+
+  /// The last segment replaces entries of its predecessor, which look intact without it.
+  @Test(arguments: [false, true], ["segment 2, header erased", "segment 2 removed"])
+  func noToolSucceedsWithoutAManifest(isMember: Bool, fault: String) throws {
+    let log = try ReplacedLog(isMember: isMember)
+    for state in [
+      try log.damaged("manifests removed"), try log.damaged("manifests removed", fault),
+    ] {
+      #expect(try ReaderOracle(state, truth: log.entries).successes.isEmpty)
+    }
+  }
+
+  /// The restart cuts the log before the lost frames, so that all files are valid again.
+  @Test func restartDoesNotMakeReplacedEntriesCertain() throws {
+    let log = try ReplacedLog(isMember: true)
+    let state = try log.damaged("segment 2, frame 3 and the rest erased")
+    let oracle = try ReaderOracle(state, truth: log.entries)
+    #expect(oracle.successes.isEmpty)
+    let recovery = try QuorumRecovery(from: SimulatedDisk(try #require(oracle.restarted)))
+    #expect(recovery.survivor.log.diagnosis.blockingFindings.isEmpty)
+    #expect(!log.entries.contains { $0.position == recovery.last })
+    #expect(try recovery.staleEntries().entries == [Loss(1...recovery.last.index)])
   }
 
   @Test(arguments: [false, true])

@@ -13,6 +13,7 @@ package import Raft
 /// - The entries that follow the survivor's snapshot are copied to the new cluster, including any
 ///   uncommitted entries. Without a quorum, there is no way to determine which were committed.
 /// - `loss` covers every entry that the survivor stored or may have stored after `last`.
+/// - `staleEntries` covers every copied entry that the survivor may have replaced.
 /// - The entries that the snapshot retains are copied too, except for `retainedLoss`.
 package struct QuorumRecovery: Sendable {
   /// The state in which the survivor would start.
@@ -67,6 +68,27 @@ package struct QuorumRecovery: Sendable {
   package var retainedLoss: Loss? {
     let first = survivor.log.boundary.index + 1
     return first <= boundary.index ? Loss(first...boundary.index) : nil
+  }
+
+  /// Returns the entries to copy that are in doubt and not known to be committed, and the doubts.
+  /// The operator must agree to keep these entries, because the new cluster commits them.
+  package func staleEntries() throws(StorageError) -> (entries: [Loss], doubts: [Doubt]) {
+    let first = committedIndex + 1
+    guard first <= last.index else { return ([], []) }
+    var doubts = try survivor.log.diagnosis.doubts(in: directory, about: first...last.index)
+    // The writes that the node has lost may have replaced any entry that was not committed.
+    if let reason = openEndedLossReason { doubts = [Doubt(Loss(first: first), because: reason)] }
+    return (doubts.entries(from: first, through: last.index), doubts)
+  }
+
+  /// The index through which the survivor's entries are known to be committed.
+  ///
+  /// The recovered log is a prefix of some leader's log. If it has an entry of the commit hint's term
+  /// at or before the hint, it therefore equals the committed log up to there (Log Matching).
+  private var committedIndex: LogIndex {
+    let hint = survivor.log.diagnosis.evidence.watermark.record?.commit ?? LogPosition()
+    let index = min(hint.index, survivor.log.terms.lastIndex)
+    return max(snapshot.index, survivor.log.terms.term(at: index) == hint.term ? index : 0)
   }
 
   /// The highest term known to the survivor.

@@ -9,7 +9,7 @@ package struct Diagnosis: Sendable {
   package let evidence: DirectoryEvidence
   /// The findings for the manifests, vote files, listed segments and unlisted files, in that order.
   /// Findings with the verdict `clean` are omitted.
-  package let findings: [Finding]
+  package private(set) var findings: [Finding]
   /// Whether read errors may conceal manifest edits, so that the log's segments are unknown.
   package let isManifestUnreadable: Bool
 
@@ -39,6 +39,13 @@ package struct Diagnosis: Sendable {
       findings.removeAll { $0.failure == nil && $0.verdict.severity != .refused }
     }
     self.findings = (manifests + findings).filter { $0.verdict != .clean }
+  }
+
+  /// Returns this diagnosis with only those of its findings that are `confirmed`.
+  func keeping(_ confirmed: [Finding]) -> Diagnosis {
+    var diagnosis = self
+    diagnosis.findings = confirmed
+    return diagnosis
   }
 
   private static func finding(

@@ -54,6 +54,7 @@ public struct LogView: Sendable {
   /// the list then also reflects the frames after the break.
   private var isActiveIntact = true
   private let diagnosis: Diagnosis
+  private let doubtAboutHistory: Doubt?
   private let directory: any StorageDirectory
 
   /// Creates a view from a diagnosis.
@@ -61,7 +62,7 @@ public struct LogView: Sendable {
   /// Returns `nil` if there is no usable manifest or if read errors may conceal newer manifest
   /// edits.
   package init?(_ diagnosis: Diagnosis, in directory: any StorageDirectory) {
-    self.init(diagnosis, blockingFindings: diagnosis.blockingFindings, in: directory)
+    self.init(diagnosis, confirmed: diagnosis, in: directory)
   }
 
   /// Creates a view from a scan, treating only its confirmed findings as damage.
@@ -69,13 +70,10 @@ public struct LogView: Sendable {
   /// Returns `nil` if there is no usable manifest or if read errors may conceal newer manifest
   /// edits.
   public init?(_ scan: StableScan, in directory: any StorageDirectory) {
-    self.init(
-      scan.diagnosis, blockingFindings: scan.findings.filter(\.verdict.preventsOpen), in: directory)
+    self.init(scan.diagnosis, confirmed: scan.confirmed, in: directory)
   }
 
-  private init?(
-    _ diagnosis: Diagnosis, blockingFindings: [Finding], in directory: any StorageDirectory
-  ) {
+  private init?(_ diagnosis: Diagnosis, confirmed: Diagnosis, in directory: any StorageDirectory) {
     guard !diagnosis.isManifestUnreadable, let state = diagnosis.evidence.manifest?.state else {
       return nil
     }
@@ -83,6 +81,8 @@ public struct LogView: Sendable {
     self.diagnosis = diagnosis
     self.directory = directory
     firstIndex = state.firstIndex
+    doubtAboutHistory = confirmed.doubtAboutHistory
+    let blockingFindings = confirmed.blockingFindings
     var segments: [SegmentView] = []
     for segment in diagnosis.evidence.segments {
       let record = segment.record
@@ -137,8 +137,8 @@ public struct LogView: Sendable {
   ///
   /// A lost frame may have recorded a truncation, so readable entries before it may be stale. Such
   /// entries are still passed to `visit`. After reading their segment, this method reports them as
-  /// damage, by calling `onDamage` or by throwing. It also reports a pending loss record of a cluster
-  /// member as damage, after the entries.
+  /// damage, by calling `onDamage` or by throwing. If the directory may show an earlier state of the
+  /// log, for example because its manifest is outdated, that is reported after the entries.
   ///
   /// - Parameters:
   ///   - from: The first index to read. Defaults to the start of the log. Compacted entries are
@@ -154,7 +154,8 @@ public struct LogView: Sendable {
     into visit: ([Entry]) throws -> Bool
   ) throws {
     try read(from: from, to: to, onDamage: onDamage, into: visit)
-    if let loss = diagnosis.pendingLoss { try Self.report(loss, to: onDamage) }
+    guard let doubt = doubtAboutHistory else { return }
+    try Self.report(doubt.error(path: directory.path), to: onDamage)
   }
 
   private func read(

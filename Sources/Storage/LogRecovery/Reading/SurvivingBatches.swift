@@ -14,6 +14,9 @@ package struct SurvivingBatches {
   /// The entries in `locations` that no checksum proves current (see `CurrentBatches`). A range
   /// ends at each lost frame.
   private(set) var possiblyReplaced: [ClosedRange<LogIndex>] = []
+  /// The first index after the entries that recovery would keep, if this is the active segment and
+  /// the log may have continued there.
+  private(set) var openEnd: LogIndex?
   /// Each element states that the frames through `ordinal` have no current entries after `index`.
   /// Both values are in ascending order once the initializer has returned.
   private var truncations: [(ordinal: UInt32, index: LogIndex)] = []
@@ -55,10 +58,13 @@ package struct SurvivingBatches {
     // A frame in a newer format may change the meaning of all later frames.
     let limit = isTailAmbiguous == false ? tailOffset : scan?.unsupported?.offset
     var frames = try SurvivingFrames(file, header: header, limit: limit ?? record.end?.offset)
+    var (lastOrdinal, isTailHarmless) = (UInt32(0), true)
     while let item = try frames.next() {
+      lastOrdinal = item.frame.ordinal
       if item.followsUnknownFrame, item.offset < tailOffset { chainStarts.append(item.offset) }
       guard item.offset != misplaced else { continue }
       guard item.offset < tailOffset else {
+        if item.followsUnknownFrame || item.frame.truncateAfter != nil { isTailHarmless = false }
         if let index = item.frame.truncateAfter { tail.clamp(to: index) }
         guard let location = item.location else { continue }
         tail.clamp(to: location.firstIndex - 1)
@@ -84,13 +90,26 @@ package struct SurvivingBatches {
       truncations[i].index = min(truncations[i].index, truncations[i + 1].index)
     }
     locations = locations.compactMap(current)
-    // Without an index, only the unbroken chain of frames at the end of the log counts as proof.
-    let indexed = record.end == nil && index.isEmpty ? nil : Set(index.map(\.offset))
-    let chainStart = segment.isLast ? chainStarts.last ?? 0 : .max
-    let unproven = locations.filter {
-      !(indexed?.contains($0.offset) ?? ($0.offset >= chainStart))
-        || $0.lastIndex >= segment.possiblyReplacedFrom
+    // Without an index, only an unbroken chain of frames that reaches the last write is proof.
+    var chainStart = segment.isLast ? chainStarts.last ?? 0 : .max
+    if record.end == nil, diagnosis.isManifestCurrent {
+      var reachesLastWrite =
+        lastOrdinal >= max(record.durableThrough, scan?.highestDurableOrdinal ?? .max)
+        && isTailHarmless && misplaced == nil
+      // After a crash, the last writes may be recorded nowhere else.
+      if reachesLastWrite, shutdown == .unclean {
+        let isFollowedByZeros = try frames.isFollowedByZeros()
+        reachesLastWrite =
+          segment.evidence.fileBytes ?? 0 >= record.capacity
+          && (isTailAmbiguous == false || isFollowedByZeros)
+      }
+      if !reachesLastWrite { chainStart = .max }
+      if !reachesLastWrite || isTailAmbiguous == true {
+        openEnd = (locations.last?.lastIndex ?? header.previousIndex) + 1
+      }
     }
+    let indexed = record.end == nil && index.isEmpty ? nil : Set(index.map(\.offset))
+    let unproven = locations.filter { !(indexed?.contains($0.offset) ?? ($0.offset >= chainStart)) }
     possiblyReplaced = Self.ranges(of: unproven, splitAt: chainStarts)
     locations += tail
   }

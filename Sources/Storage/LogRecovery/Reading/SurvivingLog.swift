@@ -15,8 +15,6 @@ package struct SurvivingLog {
     var indices: RangeSet<LogIndex>
     /// The index after which a newer segment shows that the log was truncated or continued.
     var lastIndex = LogIndex.max
-    /// The first index of a newer segment that is empty. A truncation may have created that segment.
-    var possiblyReplacedFrom = LogIndex.max
 
     /// Whether no newer segment continues the log.
     var isLast: Bool { indices.ranges.last?.upperBound == .max }
@@ -60,14 +58,7 @@ package struct SurvivingLog {
       let header = scan.header
       // The watermark shows that the writer used a segment, even if its own frames are lost.
       let syncedOrdinal = evidence.watermark.durableOrdinal(of: header.uid)
-      if file.content == .redundantCopy, syncedOrdinal == 0 { continue }
-      if file.content == .empty {
-        for i in segments.indices {
-          segments[i].possiblyReplacedFrom = min(
-            segments[i].possiblyReplacedFrom, header.firstIndex)
-        }
-        continue
-      }
+      if file.content == .empty || file.content == .redundantCopy && syncedOrdinal == 0 { continue }
       var segment = SegmentEvidence(
         record: SegmentRecord(
           header: header, capacity: file.file.size,
@@ -131,65 +122,65 @@ package struct SurvivingLog {
     }
   }
 
-  /// Returns the entries that a lost frame may have replaced.
-  fileprivate func possiblyReplaced() throws(StorageError) -> [ClosedRange<LogIndex>] {
-    var ranges: [ClosedRange<LogIndex>] = []
-    for segment in segments {
+  /// Returns the doubts that the segments cast on their own entries. Only the segments that provide
+  /// part of `range` are read.
+  func doubts(about range: ClosedRange<LogIndex>) throws(StorageError) -> [Doubt] {
+    var doubts: [Doubt] = []
+    var openEnd: LogIndex?
+    if let active = diagnosis.evidence.segments.last, !isEndVisible(in: active) {
+      openEnd = active.record.firstIndex
+    }
+    for segment in segments where segment.indices.ranges.contains(where: range.overlaps) {
       do throws(StorageError) {
-        guard try mayHaveUnprovenEntries(segment) else { continue }
-        for range in try batches(of: segment.name)?.possiblyReplaced ?? [] {
-          let provided = segment.indices.intersection(
-            RangeSet(range.lowerBound..<min(range.upperBound, .max - 1) + 1))
-          ranges += provided.ranges.map(ClosedRange.init)
+        guard try !isEvidentlyIntact(segment), let batches = try batches(of: segment.name) else {
+          continue
         }
+        for unproven in batches.possiblyReplaced {
+          let provided = segment.indices.intersection(
+            RangeSet(unproven.lowerBound..<min(unproven.upperBound, .max - 1) + 1))
+          doubts += provided.ranges.map {
+            Doubt(Loss(ClosedRange($0)), because: "possibly truncated by a lost frame")
+          }
+        }
+        openEnd = openEnd ?? batches.openEnd
       } catch {
         // A running writer may have trimmed the segment.
         guard error.isNotFound, diagnosis.evidence.isLive else { throw error }
       }
     }
-    return ranges
+    doubts.sort { $0.entries.first < $1.entries.first }
+    guard let openEnd else { return doubts }
+    return doubts + [Doubt(Loss(first: openEnd), because: "damage hides the end of the log")]
   }
 
-  /// Returns false for a segment that need not be read, because it is evidently intact.
-  private func mayHaveUnprovenEntries(_ segment: Segment) throws(StorageError) -> Bool {
-    let record = segment.evidence.record
-    guard diagnosis.isManifestCurrent else { return true }
-    guard record.end != nil else {
-      return diagnosis.isTailReliable && segment.evidence.scan?.framesAfterBreak.isEmpty == false
+  /// Returns false if the active segment may have lost all its frames. A crash cannot erase its
+  /// header, and the watermark may not cover the first frames yet.
+  private func isEndVisible(in active: SegmentEvidence) -> Bool {
+    guard let scan = active.scan else { return !hasDamage(active) }
+    return !active.isHeaderErased || scan.end.ordinal > 0 || diagnosis.evidence.shutdown == .clean
+  }
+
+  /// Returns whether a finding shows that the segment may have lost a synced frame.
+  private func hasDamage(_ segment: SegmentEvidence) -> Bool {
+    diagnosis.findings.contains {
+      $0.file == segment.record.fileName && $0.verdict.severity >= .corrupt
     }
+  }
+
+  /// Returns whether the segment's entries are proven without reading its frames again.
+  private func isEvidentlyIntact(_ segment: Segment) throws(StorageError) -> Bool {
+    let record = segment.evidence.record
+    guard diagnosis.isManifestCurrent else { return false }
+    guard record.end != nil else { return !hasDamage(segment.evidence) }
     // In a member's log, the recorded terms identify the replaced entries exactly.
-    guard !diagnosis.evidence.isClusterMember else { return false }
+    guard !diagnosis.evidence.isClusterMember else { return true }
     let file = try directory.open(segment.name, .read)
-    return try SegmentIndex.load(record, header: segment.header, from: file, keepsUnproven: true)
+    return try !SegmentIndex.load(record, header: segment.header, from: file, keepsUnproven: true)
       .hasUnproven
   }
 }
 
 extension Diagnosis {
-  /// Returns the readable entries that a lost or discarded frame may have replaced or truncated.
-  /// No command may treat them as current without saying so.
-  package func possiblyStale(in directory: any StorageDirectory) throws(StorageError)
-    -> [ClosedRange<LogIndex>]
-  {
-    let ranges =
-      try SurvivingLog(self, in: directory).possiblyReplaced()
-      + (isTailReliable ? findings.compactMap(\.possiblyTruncated) : [])
-    return Set(ranges).sorted { ($0.lowerBound, $0.upperBound) < ($1.lowerBound, $1.upperBound) }
-  }
-
-  /// False if a write in progress may look like a lost frame at the end of the log.
-  fileprivate var isTailReliable: Bool { !evidence.isLive || !blockingFindings.isEmpty }
-
-  /// The error for reading a member that has a loss record. Its files are valid, but its log may
-  /// have returned to an earlier state, which only a leader can detect.
-  package var pendingLoss: LogError? {
-    guard evidence.vote?.lossRecord != nil else { return nil }
-    return LogError(
-      .corrupt,
-      "\(evidence.path): a loss record is pending, so entries may be missing or stale; let the "
-        + "node catch up with a leader, or use another member")
-  }
-
   /// Loads the index of a segment that was not scanned, without the entries that may have been
   /// replaced. In a member's log, the recorded terms identify those entries exactly.
   package func loadIndex(

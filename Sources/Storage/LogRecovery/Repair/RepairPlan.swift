@@ -53,6 +53,8 @@ extension RepairPlan {
   ///   - directory: The log directory. Planning only reads it.
   ///   - accepting: The entries that the caller agrees to lose. The plan has no steps unless these
   ///     ranges cover all its losses.
+  ///   - acceptsStale: Whether the caller agrees to keep entries that may be stale. Otherwise, a
+  ///     plan that keeps any has no steps.
   ///   - keep: The side of the damage to keep.
   ///   - options: The sizes of new files.
   ///   - generator: The source of UIDs and salts.
@@ -60,7 +62,8 @@ extension RepairPlan {
   ///   error prevented reading data that the repair would discard.
   package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory,
-    accepting: [Loss], keep: Keep, options: RecoveryOptions = RecoveryOptions(),
+    accepting: [Loss], acceptsStale: Bool = false, keep: Keep,
+    options: RecoveryOptions = RecoveryOptions(),
     using generator: inout some RandomNumberGenerator
   ) throws(LogError) -> RepairPlan {
     let path = diagnosis.evidence.path
@@ -77,11 +80,12 @@ extension RepairPlan {
     try diagnosis.evidence.requireWritable()
     if diagnosis.blockingFindings.isEmpty {
       return try planRecovery(
-        diagnosis, in: directory, accepting: accepting, options, using: &generator)
+        diagnosis, in: directory, accepting: accepting, acceptsStale: acceptsStale, options,
+        using: &generator)
     }
     var planner = RepairPlanner(diagnosis, directory, options, accepting: accepting)
     try planner.plan(keep, using: &generator)
-    let isAccepted = accepting.cover(planner.losses + planner.stale)
+    let isAccepted = accepting.cover(planner.losses) && (acceptsStale || planner.stale.isEmpty)
     let steps = isAccepted ? try planner.allSteps() : []
     let deferred = diagnosis.findings.filter {
       !$0.verdict.preventsOpen && $0.verdict.severity >= .corrupt
@@ -93,6 +97,16 @@ extension RepairPlan {
     return RepairPlan(
       steps: steps, reasons: planner.reasons, notes: notes, losses: planner.losses,
       stale: planner.stale, choices: planner.choices, isAccepted: isAccepted)
+  }
+
+  /// Returns the doubtful entries from `first` through `last`, and a note for each reason.
+  static func staleEntries(_ doubts: [Doubt], from first: LogIndex, through last: LogIndex)
+    -> (entries: [Loss], notes: [String])
+  {
+    guard first <= last else { return ([], []) }
+    return (
+      doubts.entries(from: first, through: last), doubts.affecting(first...last).map(\.description)
+    )
   }
 
   /// Returns advice for the operator if the vote is lost, which a repair cannot fix.
@@ -118,7 +132,8 @@ extension RepairPlan {
   /// unless the caller accepts the loss of the entries in that tail.
   private static func planRecovery(
     _ diagnosis: Diagnosis, in directory: any StorageDirectory, accepting: [Loss],
-    _ options: RecoveryOptions, using generator: inout some RandomNumberGenerator
+    acceptsStale: Bool, _ options: RecoveryOptions,
+    using generator: inout some RandomNumberGenerator
   ) throws(LogError) -> RepairPlan {
     let evidence = diagnosis.evidence
     let plan = try RecoveryPlan.make(
@@ -132,7 +147,11 @@ extension RepairPlan {
     let backups = try Self.backupSteps(
       names, beforeEdit: (evidence.manifest?.lastEditNumber ?? 0) + 1, in: directory)
     let losses = Loss.merged(diagnosis.ambiguousLosses)
-    let isAccepted = accepting.cover(losses)
+    let (stale, staleNotes) = staleEntries(
+      try LogError.wrapping { try diagnosis.doubts(in: directory) },
+      from: evidence.manifest?.state.firstIndex ?? 1,
+      through: evidence.segments.last?.retainedScan?.end.index ?? 0)
+    let isAccepted = accepting.cover(losses) && (acceptsStale || stale.isEmpty)
     let discarded = losses.map(\.description).joined(separator: ", ")
     let lossNotes =
       losses.isEmpty
@@ -144,7 +163,8 @@ extension RepairPlan {
     return RepairPlan(
       steps: isAccepted ? backups + plan.steps : [],
       reasons: diagnosis.findings.map { "\($0); \($0.verdict.action)" },
-      notes: lossNotes + voteNotes(diagnosis), losses: losses, choices: [], isAccepted: isAccepted)
+      notes: staleNotes + lossNotes + voteNotes(diagnosis), losses: losses, stale: stale,
+      choices: [], isAccepted: isAccepted)
   }
 
   /// Returns the error for a repair that would discard unreadable data without the caller's

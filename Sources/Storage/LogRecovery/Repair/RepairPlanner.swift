@@ -90,21 +90,17 @@ struct RepairPlanner {
     try requireConsistentTerms(through: kept.last)
   }
 
-  /// Warns about kept entries that may be stale, and adds those that need confirmation to `stale`.
-  ///
-  /// If the entries after the lost frame are discarded, the log only returns to an earlier state,
-  /// which accepting that loss confirms. Otherwise it may become a log that never existed.
+  /// Sets `stale` to the kept entries that are in doubt.
   private mutating func findStaleEntries(in kept: SegmentChain.Selection) throws(LogError) {
-    let ranges = try LogError.wrapping { try diagnosis.possiblyStale(in: directory) }
-    for range in ranges where !losses.cover([Loss(range)]) {
-      notes.append(Finding.truncationWarning(range))
-      let last = range.upperBound
-      if kept.first <= last, last <= kept.last, !losses.contains(where: { $0.contains(last + 1) }) {
-        stale = Loss.merged(stale + [Loss(max(range.lowerBound, kept.first)...last)])
-      }
+    let doubts = try LogError.wrapping { try diagnosis.doubts(in: directory) }
+    (stale, notes) = RepairPlan.staleEntries(doubts, from: kept.first, through: kept.last)
+    // Keeping both sides of a lost frame may create a log that never existed. A leader compares
+    // only the last entries, so it would never correct the earlier ones (Log Matching).
+    let spliced = doubts.map(\.entries).first { range in
+      guard let last = range.last, kept.first <= last, last <= kept.last else { return false }
+      return !losses.contains { $0.contains(last + 1) }
     }
-    // A leader compares only the last entries, so it would never correct these (Log Matching).
-    guard let range = stale.first, evidence.belongsToNode else { return }
+    guard let range = spliced, evidence.belongsToNode else { return }
     throw LogError(
       .corrupt,
       "\(evidence.path) was not modified: \(range) may be stale, and a repair could make this node "

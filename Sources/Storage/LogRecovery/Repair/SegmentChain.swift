@@ -328,15 +328,16 @@ struct SegmentChain {
 
   /// Returns the index just before `next` if `link` contains a stale entry at that index.
   ///
-  /// The entry is stale if its term is lower than the previous term in the header of `next`. In
-  /// that case, a frame that is now lost must have replaced the entry.
+  /// The entry is stale if its term differs from the previous term in the header of `next`. In that
+  /// case, a frame that is now lost must have replaced the entry. A copy may record an estimate,
+  /// which is only a lower bound.
   private static func staleLastIndex(_ link: ChainLink, before next: ChainLink) -> LogIndex? {
     let index = next.firstIndex - 1
     guard !link.hasTrustedRecord, let scan = link.scan,
-      index >= link.firstIndex, index <= scan.end.index,
-      scan.term(at: index) < next.header.previousTerm
+      index >= link.firstIndex, index <= scan.end.index
     else { return nil }
-    return index
+    let (stored, recorded) = (scan.term(at: index), next.header.previousTerm)
+    return stored < recorded || stored > recorded && next.isOriginal ? index : nil
   }
 
   /// Whether the log may have contained entries after the last known index.

@@ -18,6 +18,9 @@ public struct StableScan: Sendable {
   /// The highest severity among the findings, or `clean` if there are none.
   public var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
 
+  /// The diagnosis without the findings that are attributed to a race with a writer.
+  package var confirmed: Diagnosis { diagnosis.keeping(findings) }
+
   /// The number of scans after which findings are accepted even if the directory keeps changing.
   private static let attemptsMax = 5
 

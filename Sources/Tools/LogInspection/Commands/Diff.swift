@@ -44,15 +44,8 @@ struct Diff: ParsableCommand {
 
   /// Equal copies prove nothing if a lost frame may have replaced them.
   private func requireCurrent(_ range: ClosedRange<LogIndex>?, in log: Inspection) throws {
-    if let loss = log.diagnosis.pendingLoss { throw loss }
-    guard let range else { return }
-    let stale = try log.possiblyStale().first(where: range.overlaps)
-    guard let warning = stale.map({ Finding.truncationWarning($0.clamped(to: range)) }) else {
-      return
-    }
-    throw CommandFailure(
-      .corrupt,
-      "\(log.path): the readable entries are equal, but \(warning); run `walinspect explain` on it")
+    guard let doubt = try log.doubts(about: range ?? 1...LogIndex.max).first else { return }
+    throw CommandFailure(.corrupt, "\(log.path): the readable entries are equal, but \(doubt)")
   }
 
   private func compare(

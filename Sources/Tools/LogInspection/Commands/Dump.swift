@@ -15,6 +15,8 @@ struct Dump: InspectCommand {
       The output includes trimmed and truncated entries that are still on disk. They are labeled \
       "trimmed" or "not in the log", or "possibly replaced" if damage leaves that open. Redis \
       commands and configuration entries are decoded.
+
+      Exit status: 0 all requested entries are intact and current; 2 some are not, or may not be.
       """)
 
   @OptionGroup var options: CommonOptions
@@ -36,21 +38,25 @@ struct Dump: InspectCommand {
     }
     let original = try Inspection(options.path)
     let inspection = try original.requireReadable()
-    if let loss = original.diagnosis.pendingLoss { Output.printDiagnostic(loss.message) }
-    let stale = try original.possiblyStale()
+    let doubts = try original.doubts(about: range.indices)
+    var currentCount: UInt64 = 0
     let progress = ProgressLine("dumping")
     var done = 0
     let total = inspection.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }
     for segment in inspection.segments where mayOverlapRange(segment) {
       var frames = SegmentPrinter(
-        segment, in: inspection, range: range, stale: stale, entries: printer)
+        segment, in: inspection, range: range, doubts: doubts, entries: printer)
       // If the dump goes to a terminal, the output itself shows the progress.
       try frames.print { offset in
         if !Terminal.output.isTerminal { progress.show(done + offset, of: total) }
       }
       done += segment.fileBytes ?? 0
+      currentCount += frames.currentCount
     }
-    return .clean
+    try report.flush()
+    let first = max(range.indices.lowerBound, inspection.firstIndex)
+    let last = min(range.indices.upperBound, try inspection.view().lastIndex)
+    return doubts.report(isComplete: first > last || currentCount > last - first)
   }
 
   /// Prints the archived entries. Reports damaged objects and gaps, and continues after them.
@@ -61,6 +67,7 @@ struct Dump: InspectCommand {
     var end: LogIndex?
     for archived in catalog.archivedEntries(from: range.indices.lowerBound) {
       if let end, end < range.indices.upperBound {
+        status = max(status, .corrupt)
         try printer.report.flush()
         Output.printDiagnostic(
           "the archive is missing \(RangeFormat.entries(end + 1, archived.lowerBound - 1))")
@@ -104,8 +111,7 @@ private struct SegmentPrinter {
   private let inspection: Inspection
   private let name: String
   private let range: RangeOptions
-  /// The entries that a lost frame may have replaced.
-  private let stale: [ClosedRange<LogIndex>]
+  private let doubts: [Doubt]
   private let entries: EntryPrinter
   /// The batches in this file that are part of the log, keyed by offset.
   private var logBatches: [Int: BatchLocation] = [:]
@@ -117,15 +123,17 @@ private struct SegmentPrinter {
   /// The checksum of the previous frame, or of the segment header before the first frame is read.
   /// The next frame should store this value in its `previousChecksum` field.
   private var previousChecksum: UInt32
+  /// The number of requested entries that were intact and certainly part of the log.
+  private(set) var currentCount: UInt64 = 0
 
   init(
     _ segment: SegmentEvidence, in inspection: Inspection, range: RangeOptions,
-    stale: [ClosedRange<LogIndex>], entries: EntryPrinter
+    doubts: [Doubt], entries: EntryPrinter
   ) {
     self.segment = segment
     self.inspection = inspection
     self.range = range
-    self.stale = stale
+    self.doubts = doubts
     self.entries = entries
     name = inspection.fileName(segment.record)
     previousChecksum = segment.record.headerChecksum
@@ -276,7 +284,7 @@ private struct SegmentPrinter {
 
   // MARK: Entries
 
-  private func print(_ batch: Batch, isCorrupt: Bool, at offset: Int) throws {
+  private mutating func print(_ batch: Batch, isCorrupt: Bool, at offset: Int) throws {
     var payloads: [LogIndex: Bytes] = [:]
     if !isCorrupt, let decoded = try? batch.entries() {
       for entry in decoded { payloads[entry.index] = entry.payload }
@@ -288,7 +296,10 @@ private struct SegmentPrinter {
       var status = entryStatus(of: index, location)
       if entryStatus(of: index, unproven) == .live { status = .unproven }
       if isCorrupt, location == nil || status == .live { status = .corrupt }
-      if status == .live, stale.contains(where: { $0.contains(index) }) { status = .unproven }
+      if status == .live, doubts.contains(where: { $0.entries.contains(index) }) {
+        status = .unproven
+      }
+      if status == .live { currentCount += 1 }
       try entries.print(row, index, status, payloads[index])
     }
   }

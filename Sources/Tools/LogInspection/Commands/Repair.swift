@@ -19,10 +19,10 @@ struct Repair: InspectCommand {
       locks the directory, saves the affected files in quarantine/, repairs the log and verifies \
       the result.
 
-      If the repair discards entries, or keeps entries that a lost write may have replaced, you \
-      must confirm each range with --accept-loss. Run `walinspect salvage` first to export the \
-      entries that are still readable. If the end of a lost range is unknown, pass an open range \
-      such as 401-; neither 401 nor 401-500 covers it.
+      If the repair discards entries, you must confirm each range with --accept-loss. Run \
+      `walinspect salvage` first to export the entries that are still readable. If the end of a \
+      lost range is unknown, pass an open range such as 401-; neither 401 nor 401-500 covers it. \
+      If the repair keeps entries that a lost write may have replaced, it needs --accept-stale.
 
       Discarding an ambiguous tail (verdict E) also requires --accept-loss. However, opening the \
       log for writing discards such a tail without confirmation.
@@ -40,6 +40,9 @@ struct Repair: InspectCommand {
       Repeat the option for each range.
       """)
   var acceptLoss: [AcceptedLoss] = []
+
+  @Flag(help: "Keep entries that a lost write may have truncated or replaced.")
+  var acceptStale = false
 
   @Option(help: "Whether to keep the entries before or after the damage.")
   var keep = RepairPlan.Keep.before
@@ -87,7 +90,8 @@ struct Repair: InspectCommand {
   ) throws -> RepairPlan {
     var generator = SystemRandomNumberGenerator()
     return try RepairPlan.make(
-      for: diagnosis, in: directory, accepting: acceptLoss.map(\.loss), keep: keep,
+      for: diagnosis, in: directory, accepting: acceptLoss.map(\.loss), acceptsStale: acceptStale,
+      keep: keep,
       using: &generator)
   }
 
@@ -120,9 +124,10 @@ struct Repair: InspectCommand {
         + acceptLossArguments(plan))
   }
 
-  /// Returns the `--accept-loss` arguments that cover exactly the plan's losses.
+  /// Returns the arguments that accept exactly the plan's losses and its stale entries.
   private static func acceptLossArguments(_ plan: RepairPlan) -> String {
-    (plan.stale + plan.losses).map { "--accept-loss \($0.argumentValue)" }.joined(separator: " ")
+    let losses = plan.losses.map { "--accept-loss \($0.argumentValue)" }
+    return (losses + (plan.stale.isEmpty ? [] : ["--accept-stale"])).joined(separator: " ")
   }
 
   // MARK: Output

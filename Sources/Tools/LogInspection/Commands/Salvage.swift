@@ -18,11 +18,10 @@ struct Salvage: InspectCommand {
       on standard error. Entries in a corrupt batch are exported if they pass their own checksums, \
       unless the batch is compressed or its entry table is corrupt.
 
-      If the manifest is lost or outdated, segments are ordered by their headers. Without any \
-      manifest, entries missing from the start or end of the log may go undetected.
+      If the manifest is lost or outdated, segments are ordered by their headers.
 
-      Exit status: 0 no known gaps; 2 there are gaps, or some exported entries may have been \
-      replaced by a later write.
+      Exit status: 0 the export is exactly the log; 2 there are gaps, or entries may be stale or \
+      missing, which is always so for a single segment file or without a manifest.
       """)
 
   @OptionGroup var options: CommonOptions
@@ -55,22 +54,14 @@ struct Salvage: InspectCommand {
     }
     if to != "-" { try Self.finish(target, name: to) }
     // Also report losses that did not show up as gaps during the read.
-    let known = KnownLosses(original)
-    let losses = try Self.lostWithSnapshot(original) + known.losses
+    let losses = try Self.lostWithSnapshot(original) + original.knownLosses()
     tally.report(
       Loss.remainder(of: losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
-    for note in known.notes { Output.printDiagnostic("note: \(note)") }
-    tally.possiblyReplaced = try original.diagnosis.possiblyStale(in: original.directory)
-    for range in tally.possiblyReplaced {
-      Output.printDiagnostic("note: \(Finding.truncationWarning(range))")
-    }
-    if original.isDetached {
-      Output.printDiagnostic("note: only the directory shows if later segments replace any entries")
-    }
-    let isCertain = known.notes.isEmpty && original.diagnosis.isManifestCurrent
+    let doubts = try original.doubts()
+    let status = doubts.report(isComplete: tally.missing.isEmpty)
     let written = TextFormat.count(tally.entryCount, "entry", "entries")
-    Output.printDiagnostic("\(written) written, \(tally.summary(isCertain: isCertain))")
-    return tally.missing.isEmpty && tally.possiblyReplaced.isEmpty ? .clean : .corrupt
+    Output.printDiagnostic("\(written) written, \(tally.summary(isCertain: doubts.isEmpty))")
+    return status
   }
 
   /// Returns the trimmed entries that no valid snapshot covers, and says where to look for them.
@@ -89,9 +80,6 @@ struct Salvage: InspectCommand {
     /// The exported ranges in index order, with adjacent ranges merged.
     private(set) var written: [ClosedRange<LogIndex>] = []
     private(set) var missing: [Loss] = []
-    /// Exported entries that may be stale, because a lost frame or a frame in an ambiguous tail may
-    /// have truncated or replaced them.
-    var possiblyReplaced: [ClosedRange<LogIndex>] = []
 
     mutating func add(_ range: ClosedRange<LogIndex>) {
       entryCount += range.upperBound - range.lowerBound + 1
@@ -110,15 +98,9 @@ struct Salvage: InspectCommand {
     }
 
     /// Summarizes the gaps for the final status line.
-    ///
-    /// - Parameter isCertain: Whether the log's original first and last index are known.
     func summary(isCertain: Bool) -> String {
       if !missing.isEmpty { return TextFormat.count(missing.count, "gap", "gaps") }
-      if let range = possiblyReplaced.first {
-        return "no gaps, but a later write may have replaced \(RangeFormat.entries(range))"
-      }
-      return isCertain
-        ? "nothing is missing" : "no gaps, but entries may be missing from the start or end"
+      return isCertain ? "nothing is missing" : "no gaps, but entries may be stale or missing"
     }
   }
 
@@ -195,7 +177,6 @@ struct Salvage: InspectCommand {
       let tail = Self.damagedTail(inspection, from: view.lastIndex + 1)
       end = if let tail { tail.last } else { view.lastIndex }
     }
-    if original.diagnosis.pendingLoss != nil { end = nil }
     // A running writer may have appended more entries, which are not part of this export.
     try salvageGap(through: original.isLive ? end ?? .max : .max, end: end)
     progress.clear()

@@ -12,7 +12,8 @@ struct Terms: InspectCommand {
   @OptionGroup var options: CommonOptions
 
   func inspect(_ report: Report) throws -> ExitStatus {
-    let inspection = try Inspection(options.path).requireReadable()
+    let original = try Inspection(options.path)
+    let inspection = try original.requireReadable()
     let segments = try inspection.summaries()
     let spans = TermSpan.spans(of: segments, from: inspection.firstIndex)
     for span in spans {
@@ -21,11 +22,13 @@ struct Terms: InspectCommand {
       }
     }
     let last = segments.last?.lastIndex ?? 0
-    for gap in TermSpan.gaps(in: spans, from: inspection.firstIndex, to: last) {
+    let gaps = TermSpan.gaps(in: spans, from: inspection.firstIndex, to: last)
+    for gap in gaps {
       Output.printDiagnostic(
         "cannot determine the term of \(RangeFormat.entries(gap)) because of damage")
     }
-    return .clean
+    try report.flush()
+    return try original.doubts().report(isComplete: gaps.isEmpty)
   }
 }
 

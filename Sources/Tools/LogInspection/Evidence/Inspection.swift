@@ -251,6 +251,16 @@ extension Inspection {
   /// `self`.
   var effective: Inspection { reconstruction.first ?? self }
 
+  /// Returns the doubts that affect `range`. Call this on the original inspection, because a
+  /// synthesized manifest proves nothing.
+  func doubts(about range: ClosedRange<LogIndex> = 1...LogIndex.max) throws -> [Doubt] {
+    guard isDetached else { return try scan.confirmed.doubts(in: directory, about: range) }
+    return [
+      Doubt(
+        Loss(first: firstIndex), because: "a segment cannot show later writes; pass its directory")
+    ]
+  }
+
   /// Returns a view for reading entries. Throws if the manifest is lost or unreadable.
   func view() throws -> LogView {
     guard let view = LogView(scan, in: directory) else {
@@ -287,5 +297,14 @@ extension Inspection {
     let source = log.segments.count == 1 ? "its header" : "their headers"
     let state = diagnosis.isManifestUnreadable ? "unreadable" : "lost"
     Output.printDiagnostic("\(path): the manifest is \(state); reading \(count) using \(source)")
+  }
+}
+
+extension [Doubt] {
+  /// Prints the doubts on standard error, and returns the exit status of a command that has them and
+  /// whose result `isComplete` otherwise.
+  func report(isComplete: Bool) -> ExitStatus {
+    for doubt in self { Output.printDiagnostic("note: \(doubt)") }
+    return isEmpty && isComplete ? .clean : .corrupt
   }
 }

@@ -71,11 +71,11 @@ extension Inspection {
     }
   }
 
-  /// One note for each range in `KnownLosses`, if the manifest is lost. Otherwise the list is
+  /// One note for each range in `knownLosses`, if the manifest is lost. Otherwise the list is
   /// empty, because the findings already identify the damaged entries.
   private var lossNotes: [InspectionNote] {
     guard let lost = findings.first(where: { $0.verdict == .manifestLost }) else { return [] }
-    return KnownLosses(self).losses.map { loss in
+    return knownLosses().map { loss in
       let end = loss.isOpenEnded ? " (last index unknown)" : ""
       return InspectionNote(
         file: lost.file, offset: lost.offset ?? 0,

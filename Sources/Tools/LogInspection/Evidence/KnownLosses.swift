@@ -2,37 +2,25 @@ import LogFormat
 import LogIO
 import LogRecovery
 
-/// Lost entries that a sequential read of the log may not reveal.
-///
-/// The losses are found by planning `repair --keep before`, without applying it, and collecting the
-/// entries that the plan would discard. If there is no usable manifest, the entries of segments
-/// with an unreadable header also count as lost.
-struct KnownLosses {
-  /// The lost index ranges, sorted and disjoint. They may include readable entries, because the
-  /// repair would also discard the entries that follow a gap.
-  private(set) var losses: [Loss] = []
-  /// Warnings for the operator, for example that the log's original index range is unknown. Empty
-  /// if the manifest is usable.
-  private(set) var notes: [String] = []
-
-  init(_ inspection: Inspection) {
+extension Inspection {
+  /// Returns the lost entries that a sequential read may not reveal, as sorted and disjoint ranges.
+  ///
+  /// These are the entries that `repair --keep before` would discard, so they may include readable
+  /// ones that follow a gap. If there is no usable manifest, the entries of segments with an
+  /// unreadable header also count as lost.
+  func knownLosses() -> [Loss] {
     // Report no losses for a single segment file, which cannot be repaired on its own, or for a log
     // whose findings recovery can resolve.
-    guard !inspection.isDetached, !inspection.diagnosis.blockingFindings.isEmpty else { return }
-    let hasManifest = inspection.manifest != nil && !inspection.diagnosis.isManifestUnreadable
+    guard !isDetached, !diagnosis.blockingFindings.isEmpty else { return [] }
     var generator = SystemRandomNumberGenerator()
-    do {
-      let plan = try RepairPlan.make(
-        for: inspection.diagnosis, in: inspection.directory, accepting: [], keep: .before,
-        using: &generator)
-      losses = plan.losses
-      if !hasManifest { notes = plan.notes }
-    } catch {
-      // Salvage must work even if no repair can be planned.
-      if !hasManifest { notes = ["the log's first and last index are unknown without a manifest"] }
+    // Salvage must work even if no repair can be planned.
+    let plan = try? RepairPlan.make(
+      for: diagnosis, in: directory, accepting: [], keep: .before, using: &generator)
+    var losses = plan?.losses ?? []
+    if manifest == nil || diagnosis.isManifestUnreadable {
+      losses += Self.unreadableSegmentLosses(evidence)
     }
-    if !hasManifest { losses += Self.unreadableSegmentLosses(inspection.evidence) }
-    losses = losses.sorted { $0.first < $1.first }
+    return losses.sorted { $0.first < $1.first }
       .reduce([]) { known, loss in known + Loss.remainder(of: [loss], subtracting: known) }
   }
 
@@ -74,15 +62,5 @@ extension Loss {
     losses.flatMap { loss in
       others.reduce([loss]) { rest, other in rest.flatMap { $0.subtracting(other) } }
     }
-  }
-}
-
-extension Inspection {
-  /// Returns the entries of `effective` that may have been replaced. A reconstruction uses less
-  /// evidence than a repair, so the entries that a repair would give up count as well.
-  func possiblyStale() throws -> [ClosedRange<LogIndex>] {
-    let losses = effective.isReconstructed ? KnownLosses(self).losses : []
-    return try diagnosis.possiblyStale(in: directory)
-      + losses.map { $0.first...max($0.first, $0.last ?? .max) }
   }
 }

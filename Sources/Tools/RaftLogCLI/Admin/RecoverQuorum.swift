@@ -38,7 +38,8 @@ struct RecoverQuorum: RaftlogCommand {
       one. The dry run prints the range that is discarded, and --into requires --accept-loss \
       for that range. Some of its entries may be readable. Show them with \
       `walinspect dump DIR --from N --payload`, or export their raw payloads with \
-      `walinspect salvage`.
+      `walinspect salvage`. If a lost write may have replaced entries that the new cluster \
+      keeps, --into requires --accept-stale as well.
 
       NEVER start a node on an old data directory again. The old nodes could elect their own leader \
       and accept writes independently of the new cluster (split brain).
@@ -71,6 +72,9 @@ struct RecoverQuorum: RaftlogCommand {
       valueName: "range"))
   var acceptLoss: [AcceptedLoss] = []
 
+  @Flag(help: "Commit entries that a lost write may have truncated or replaced.")
+  var acceptStale = false
+
   private var target: String? { into.map { FilePath($0).lexicallyNormalized().string } }
 
   func validate() throws {
@@ -96,10 +100,12 @@ struct RecoverQuorum: RaftlogCommand {
     var recovery = try QuorumRecovery(from: directory)
     if let clusterName { recovery.clusterName = clusterName }
     let member = try findMember(in: recovery)
-    let stale = try recovery.survivor.log.diagnosis.possiblyStale(in: directory)
-    printSummary(recovery, member, stale: stale)
+    let (stale, doubts) = try recovery.staleEntries()
+    printSummary(recovery, member, stale: stale, doubts: doubts)
     let losses = [recovery.retainedLoss, recovery.loss].compactMap(\.self)
-    let acceptOptions = losses.map { " --accept-loss \($0.argumentValue)" }.joined()
+    let acceptOptions =
+      losses.map { " --accept-loss \($0.argumentValue)" }.joined()
+      + (stale.isEmpty ? "" : " --accept-stale")
     guard let target else {
       var options = "--into DIRECTORY"
       if member == nil { options += " --id ID --address HOST:PORT" }
@@ -112,12 +118,13 @@ struct RecoverQuorum: RaftlogCommand {
         .usage, "\(data.path) no longer records the node's ID and address; add --id and --address"
       )
     }
-    if !acceptLoss.map(\.loss).cover(losses) {
-      let loss = losses.map(\.description).joined(separator: " and ")
+    guard acceptLoss.map(\.loss).cover(losses), acceptStale || stale.isEmpty else {
+      let effects =
+        losses.map { "discard \($0)" } + stale.map { "commit a possibly stale version of \($0)" }
       throw CommandFailure(
         .corrupt,
-        "nothing was created because the new cluster would discard \(loss); recover from "
-          + "another member, or retry with\(acceptOptions)")
+        "nothing was created because the new cluster would \(effects.joined(separator: " and ")); "
+          + "recover from another member, or retry with\(acceptOptions)")
     }
     let group = try StagedDirectory(path: target).publish { staging in
       try writeLog(recovery, id, at: peerAddress, in: staging)
@@ -159,7 +166,7 @@ struct RecoverQuorum: RaftlogCommand {
   }
 
   private func printSummary(
-    _ recovery: QuorumRecovery, _ survivor: Member?, stale: [ClosedRange<LogIndex>]
+    _ recovery: QuorumRecovery, _ survivor: Member?, stale: [Loss], doubts: [Doubt]
   ) {
     let name = survivor.map { "\($0.id)" } ?? "(unknown ID)"
     let others = recovery.members.members.filter { $0.id != survivor?.id }.map {
@@ -176,10 +183,8 @@ struct RecoverQuorum: RaftlogCommand {
       """)
     for finding in recovery.survivor.findings { print("finding             \(finding)") }
     for range in recovery.unreadable { print("unreadable          \(range)") }
-    if let loss = recovery.survivor.log.diagnosis.pendingLoss {
-      print("warning             \(loss.message)")
-    }
-    for range in stale { print("warning             \(Finding.truncationWarning(range))") }
+    for doubt in doubts { print("warning             \(doubt)") }
+    for range in stale { print("stale to accept     \(range), not known to be committed") }
     if let loss = recovery.retainedLoss {
       print("loss to accept      retained \(loss), because the last of them is unreadable")
     }

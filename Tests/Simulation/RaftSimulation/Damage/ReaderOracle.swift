@@ -19,6 +19,8 @@ package import SimulatedIO
 ///   entry or by knowing a different term for its index.
 /// - `walinspect salvage` finds every entry that `recover-quorum` finds.
 /// - No offline reader succeeds on a member that has recorded a loss.
+/// - If the true log is known, a tool that succeeds without the operator's consent returns exactly
+///   that log. This holds before and after a restart, which may remove the traces of the damage.
 ///
 /// The oracle works on copies and draws no random numbers, so it does not affect a simulation.
 package struct ReaderOracle {
@@ -36,22 +38,33 @@ package struct ReaderOracle {
 
   /// The entries that each reader returned.
   package private(set) var results: [(reader: String, entries: [Fingerprint])] = []
-  package private(set) var salvageStatus: Int32 = 0
-  /// The log after a repair that needed no confirmation.
-  package private(set) var unconfirmedRepair: [Fingerprint]?
+  /// The tools that succeeded without consent, if the true log is known.
+  package private(set) var successes: [String] = []
+  /// The directory after a restart, or `nil` if the log or the node refuses to start.
+  package private(set) var restarted: DiskState?
   private var tables: [(source: String, terms: TermTable, isComplete: Bool)] = []
   private let state: DiskState
   private let faults: [SimulatedFault]
 
   /// Checks one in `interval` directories, which their contents and faults select.
+  ///
+  /// The directory before the damage, `intact`, provides the true log if it was closed. Otherwise,
+  /// damage to the last writes can look like a crash.
   package static func sample(
-    _ state: DiskState, faults: [SimulatedFault] = [], every interval: UInt64 = 64
+    _ state: DiskState, faults: [SimulatedFault] = [], intact: DiskImage? = nil,
+    every interval: UInt64 = 64
   )
     throws(SimulationFailure)
   {
     var hash = state.image.hash
     for case .unreadable(_, let sector) in faults { hash &+= UInt64(sector) }
-    if hash % min(interval, intervalMax) == 0 { try ReaderOracle(state, faults: faults) }
+    guard hash % min(interval, intervalMax) == 0 else { return }
+    let truth = intact.flatMap { image -> [Fingerprint]? in
+      let disk = SimulatedDisk(image.state)
+      let isClosed = (try? disk.diagnose())?.evidence.manifest?.state.isClosed == true
+      return isClosed ? readOffline(disk) : nil
+    }
+    try ReaderOracle(state, faults: faults, truth: truth)
   }
 
   /// Checks a directory whose reads fail according to `faults`.
@@ -59,7 +72,10 @@ package struct ReaderOracle {
   /// If the directory `isForged`, checksummed metadata may lie or come from another log. No entry is
   /// then the right one, so only the second property is checked.
   @discardableResult
-  package init(_ state: DiskState, faults: [SimulatedFault] = [], isForged: Bool = false)
+  package init(
+    _ state: DiskState, faults: [SimulatedFault] = [], truth: [Fingerprint]? = nil,
+    isForged: Bool = false
+  )
     throws(SimulationFailure)
   {
     (self.state, self.faults) = (state, faults)
@@ -90,17 +106,58 @@ package struct ReaderOracle {
       tables.append(("the manifest", terms, false))
     }
     if evidence.isClusterMember {
-      if let group = recovery?.group { results.append(("the node", try readAsNode(group))) }
+      if let group = recovery?.group {
+        let entries = try readAsNode(group)
+        results.append(("the node", entries))
+      }
     } else {
       salvaged = Self.inspect(["salvage", "--to", "-"], disk(state))
-      results.append(("the open log", readOpenLog()))
+      let entries = readOpenLog()
+      results.append(("the open log", entries))
     }
-    salvageStatus = salvaged.status
     results.append(("salvage", salvaged.entries))
     results.append(("dump", Self.inspect(["dump"], disk(state)).entries))
     readWithoutRecovery(diagnosis)
-    for keep in RepairPlan.Keep.allCases { repair(diagnosis, keep) }
+    for keep in RepairPlan.Keep.allCases where !diagnosis.blockingFindings.isEmpty {
+      results.append(("repair --keep \(keep)", repaired(state, keep, hasConsent: true) ?? []))
+    }
     try compare(isMember: evidence.isClusterMember)
+    guard let truth else { return }
+    try checkSuccesses(in: state, against: truth, when: "")
+    if let restarted { try checkSuccesses(in: restarted, against: truth, when: " after a restart") }
+  }
+
+  /// Runs each tool without consent to any loss, and compares the successful ones with the true log.
+  private mutating func checkSuccesses(
+    in state: DiskState, against truth: [Fingerprint], when: String
+  )
+    throws(SimulationFailure)
+  {
+    var outcomes = [("read", Self.readOffline(disk(state)))]
+    for command in [["salvage", "--to", "-"], ["dump"]] {
+      let (entries, status) = Self.inspect(command, disk(state))
+      outcomes.append((command[0], status == 0 ? entries : nil))
+    }
+    outcomes.append(("repair", repaired(state, .before, hasConsent: false)))
+    for case (let tool, let entries?) in outcomes {
+      successes.append(tool + when)
+      guard entries == truth else {
+        throw SimulationFailure(description: "\(tool) succeeds\(when) without the true log")
+      }
+    }
+    // Consent to a loss is not consent to stale entries.
+    guard let recovery = try? QuorumRecovery(from: disk(state)),
+      let stale = try? recovery.staleEntries().entries
+    else { return }
+    var recovered: [Fingerprint] = []
+    try? recovery.read(1...LogIndex.max) { recovered += $0.map(Fingerprint.init) }
+    let certain = recovered.filter { entry in !stale.contains { $0.contains(entry.position.index) }
+    }
+    let needsConsent = recovery.loss != nil || recovery.retainedLoss != nil || !stale.isEmpty
+    if !needsConsent { successes.append("recover-quorum" + when) }
+    guard Set(certain).isSubset(of: truth), needsConsent || recovered == truth else {
+      throw SimulationFailure(description: "recover-quorum commits a false log\(when)")
+    }
   }
 
   private func compare(isMember: Bool) throws(SimulationFailure) {
@@ -155,19 +212,20 @@ package struct ReaderOracle {
     return entries
   }
 
-  private func readOpenLog() -> [Fingerprint] {
+  private mutating func readOpenLog() -> [Fingerprint] {
     let disk = SharedDisk()
     disk.withDisk { ($0.state, $0.faults) = (state, faults) }
     var options = LogOptions()
     options.engine = Self.options
     guard let log = try? SegmentedLog.open(disk, options: options, seed: 1) else { return [] }
+    restarted = disk.withDisk { $0.state }
     // A long read fails if it reaches damage, which would hide the entries before it.
     return Self.readAll(log.firstIndex..<log.appendedIndex + 1) {
       try (try? log.read(from: $0)) ?? [log.read($0)]
     }
   }
 
-  private func readAsNode(_ group: UID) throws(SimulationFailure) -> [Fingerprint] {
+  private mutating func readAsNode(_ group: UID) throws(SimulationFailure) -> [Fingerprint] {
     let disk = disk(state)
     var options = NodeOptions()
     options.engine = Self.options
@@ -175,6 +233,7 @@ package struct ReaderOracle {
       let node = try? NodeOpener.open(
         1, disk, group: group, options: options, seed: 1, reporter: .silent)
     else { return [] }
+    restarted = disk.state
     // With a loss record, the node relies on the leader to correct its log.
     guard node.engine.lossRecord == nil else {
       guard Self.inspect(["salvage", "--to", "-"], disk).status != 0,
@@ -191,27 +250,32 @@ package struct ReaderOracle {
   /// Returns the entire log as `raftlog read` does, or `nil` if that fails.
   private static func readOffline(_ disk: SimulatedDisk) -> [Fingerprint]? {
     var entries: [Fingerprint] = []
-    let result: Void? = try? LogView(disk.diagnose(), in: disk)?.replay {
+    guard let diagnosis = try? disk.diagnose(), let view = LogView(diagnosis, in: disk) else {
+      return nil
+    }
+    let result: Void? = try? view.replay {
       entries += $0.map(Fingerprint.init)
       return true
     }
-    return result.map { entries }
+    return result != nil && (try? diagnosis.doubts(in: disk)) == [] ? entries : nil
   }
 
-  private mutating func repair(_ diagnosis: Diagnosis, _ keep: RepairPlan.Keep) {
+  /// Returns the entire log after a repair, or `nil` if the repair or the read fails.
+  private func repaired(_ state: DiskState, _ keep: RepairPlan.Keep, hasConsent: Bool)
+    -> [Fingerprint]?
+  {
     let disk = disk(state)
     var random = SplitMix64(seed: 1)
     var executor = DiskExecutor(directory: disk)
     let sizes = RecoveryOptions(
       segmentBytes: EngineOptions.segmentBytesMin, manifestPreallocationBytes: 1 << 10)
-    guard !diagnosis.blockingFindings.isEmpty,
+    guard let evidence = try? DirectoryEvidence.collect(disk, depth: .full),
       let plan = try? RepairPlan.make(
-        for: diagnosis, in: disk, accepting: [Loss(first: 1)], keep: keep, options: sizes,
-        using: &random),
-      (try? executor.run(plan.steps)) != nil, let entries = Self.readOffline(disk)
-    else { return }
-    results.append(("repair --keep \(keep)", entries))
-    if (plan.losses + plan.stale).isEmpty { unconfirmedRepair = entries }
+        for: Diagnosis(evidence), in: disk, accepting: hasConsent ? [Loss(first: 1)] : [],
+        acceptsStale: hasConsent, keep: keep, options: sizes, using: &random),
+      plan.isAccepted, (try? executor.run(plan.steps)) != nil
+    else { return nil }
+    return Self.readOffline(disk)
   }
 
   private mutating func readWithoutRecovery(_ diagnosis: Diagnosis) {

@@ -116,7 +116,7 @@ package struct FlipExplorer {
       let verdict = try checkScan(corrupted)
       report.verdicts[verdict?.rawValue ?? "A", default: 0] += 1
       try checkRecovery(corrupted)
-      try ReaderOracle.sample(corrupted.state, every: 512)
+      try ReaderOracle.sample(corrupted.state, intact: log.image, every: 512)
     } catch {
       report.failures.append("\(log.stop) stop, \(context): \(error)")
     }

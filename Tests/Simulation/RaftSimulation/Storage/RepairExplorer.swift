@@ -211,7 +211,7 @@ package struct RepairExplorer {
       }
       let diagnosis = try SimulatedDisk(damaged.state).diagnose()
       guard !diagnosis.blockingFindings.isEmpty else { continue }
-      try ReaderOracle.sample(damaged.state)
+      try ReaderOracle.sample(damaged.state, intact: image)
       if zeroedRange != nil { report.corruptionsBeforeTornTail += 1 }
       for letter in Set(diagnosis.blockingFindings.map(\.verdict.rawValue)) {
         report.verdicts[letter, default: 0] += 1
@@ -304,7 +304,8 @@ package struct RepairExplorer {
   }
 
   private func plan(
-    _ diagnosis: Diagnosis, on disk: SimulatedDisk, accepting: [Loss], _ keep: RepairPlan.Keep,
+    _ diagnosis: Diagnosis, on disk: SimulatedDisk, accepting: [Loss], acceptsStale: Bool,
+    _ keep: RepairPlan.Keep,
     seed: UInt64
   ) throws(SimulationFailure) -> RepairPlan {
     var generator = SplitMix64(seed: seed)
@@ -313,7 +314,8 @@ package struct RepairExplorer {
       manifestPreallocationBytes: options.manifestPreallocationBytes)
     do {
       return try RepairPlan.make(
-        for: diagnosis, in: disk, accepting: accepting, keep: keep, options: sizes,
+        for: diagnosis, in: disk, accepting: accepting, acceptsStale: acceptsStale, keep: keep,
+        options: sizes,
         using: &generator)
     } catch {
       throw SimulationFailure(description: "repair planning failed: \(error)")
@@ -338,7 +340,8 @@ package struct RepairExplorer {
     let disk = SimulatedDisk(damaged.state)
     let diagnosis = try disk.diagnose()
     let plan = try plan(
-      diagnosis, on: disk, accepting: [Loss(first: 1)], keep, seed: random.next())
+      diagnosis, on: disk, accepting: [Loss(first: 1)], acceptsStale: true, keep,
+      seed: random.next())
     var states: [DiskState] = []
     disk.willMutate = { states.append($0) }
     try execute(plan, on: disk)
@@ -374,7 +377,8 @@ package struct RepairExplorer {
     try ReaderOracle.sample(image.state)
     if !diagnosis.blockingFindings.isEmpty { report.unrepairedImages += 1 }
     let second = try plan(
-      diagnosis, on: disk, accepting: first.plan.losses + first.plan.stale, first.keep,
+      diagnosis, on: disk, accepting: first.plan.losses, acceptsStale: !first.plan.stale.isEmpty,
+      first.keep,
       seed: random.next())
     guard second.isAccepted else {
       throw SimulationFailure(

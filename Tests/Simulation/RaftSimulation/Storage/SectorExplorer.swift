@@ -159,7 +159,7 @@ package struct SectorExplorer {
         report.verdicts[verdict.rawValue, default: 0] += 1
       }
       try checkRecovery(faults)
-      try ReaderOracle.sample(log.image.state, faults: faults)
+      try ReaderOracle.sample(log.image.state, faults: faults, intact: log.image)
     } catch {
       report.failures.append("\(log.stop) stop, \(context): \(error)")
     }

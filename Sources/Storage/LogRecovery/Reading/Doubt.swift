@@ -1,0 +1,81 @@
+package import LogFormat
+package import LogIO
+
+/// Entries for which a directory cannot prove that it has the last version.
+///
+/// Any write may truncate or replace earlier entries, so a valid checksum does not show that an
+/// entry is current. All offline tools apply one rule: **an entry is certain only if every later
+/// write is accounted for.** A tool that meets a doubt fails, or asks for the operator's consent.
+///
+/// The proof has three links, and `Diagnosis.doubts` reports the entries before each missing one:
+///
+/// 1. The metadata shows that the directory has the log's entire history.
+/// 2. The frames of the active segment reach the last write.
+/// 3. Checksums, or the terms that a member recorded, link the entry to the end of its segment.
+package struct Doubt: Hashable, Sendable {
+  /// The doubtful entries. The range is open-ended if the log may also have had further entries.
+  package let entries: Loss
+  package let reason: String
+
+  package init(_ entries: Loss, because reason: String) {
+    self.entries = entries
+    self.reason = reason
+  }
+
+  /// The error for a tool that would otherwise present these entries of the log at `path` as true.
+  package func error(path: String) -> LogError { LogError(.corrupt, "\(path): \(self)") }
+}
+
+extension Doubt: CustomStringConvertible {
+  package var description: String {
+    "\(entries) may be stale\(entries.isOpenEnded ? " or missing" : "") (\(reason))"
+  }
+}
+
+extension [Doubt] {
+  /// Returns the doubts that affect any index in `range`.
+  package func affecting(_ range: ClosedRange<LogIndex>) -> [Doubt] {
+    filter { $0.entries.first <= range.upperBound && range.lowerBound <= $0.entries.last ?? .max }
+  }
+
+  /// Returns the doubtful entries from `first` through `last`, as sorted and disjoint ranges.
+  package func entries(from first: LogIndex, through last: LogIndex) -> [Loss] {
+    let clamped = map {
+      Loss(
+        first: Swift.max($0.entries.first, first), last: Swift.min($0.entries.last ?? .max, last))
+    }
+    return Loss.merged(clamped.filter { !$0.isEmpty })
+  }
+}
+
+extension Diagnosis {
+  /// Returns the doubts that affect `range`. If there are none, its readable entries are current.
+  package func doubts(
+    in directory: any StorageDirectory, about range: ClosedRange<LogIndex> = 1...LogIndex.max
+  ) throws(StorageError) -> [Doubt] {
+    let local = try SurvivingLog(self, in: directory).doubts(about: range)
+    return ([doubtAboutHistory].compactMap(\.self) + local).affecting(range)
+  }
+
+  /// The doubt about all entries, unless the metadata shows that the directory has the log's entire
+  /// history. Otherwise, valid segments may show an earlier state of the log.
+  var doubtAboutHistory: Doubt? {
+    let verdicts = Set(findings.map(\.verdict))
+    let reason: String
+    if !isManifestCurrent {
+      reason = "without a current manifest, segments may be missing"
+    } else if evidence.vote?.lossRecord != nil {
+      reason = "a loss record is pending; let the node catch up, or use another member"
+    } else if evidence.isClusterMember, verdicts.contains(.voteLost) {
+      reason = "the vote files, which record losses, are lost"
+    } else if verdicts.contains(.badWatermark), evidence.watermark.record == nil,
+      evidence.shutdown != .clean || verdicts.count > 1
+    {
+      // A clean close records the end of the log too, but the manifest could be an older copy.
+      reason = "the watermark file, which shows where the log ended, is lost"
+    } else {
+      return nil
+    }
+    return Doubt(Loss(first: 1), because: reason)
+  }
+}
