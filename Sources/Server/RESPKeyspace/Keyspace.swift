@@ -259,6 +259,8 @@ package struct Keyspace: Sendable {
     _ key: [UInt8], wakesReaders: Bool = true,
     _ body: (inout RecordStream, inout LogUsage) throws(CommandError) -> T
   ) throws(CommandError) -> T {
+    // A new version would bring back a key that expired before the clock was set back.
+    let isLive = sweep == nil || item(key) != nil
     guard var stream = items[key, default: .missing].value.takeStream() else {
       preconditionFailure("the key does not hold a stream")
     }
@@ -269,7 +271,7 @@ package struct Keyspace: Sendable {
     usedBytes += stream.memoryBytes - bytes
     trimDeadlines.move(stream.key, from: deadline, to: stream.trimDeadline)
     if wakesReaders { changedStreams?.insert(key) }
-    let isWritten = stream.watchedState != state
+    let isWritten = isLive && stream.watchedState != state
     func store(_ item: inout Item, version: LogIndex) {
       item.value = .stream(stream)
       if isWritten { item.version = version }
