@@ -50,6 +50,10 @@ def test_half_closed_connection_gets_its_responses(cluster):
             client.send(b"GET /metrics HTTP/1.1\r\n\r\n" * count)
             client.socket.shutdown(socket.SHUT_WR)
             assert client.read_until_closed().count(b"HTTP/1.1 200") == count
+    with Connection(node.admin_port) as client:
+        client.send(b"GET /healthz HTTP/1.1\r\nx: %s\r\n\r\n" % (b"y" * 500) * 120)
+        client.socket.shutdown(socket.SHUT_WR)
+        assert client.read_until_closed().count(b"HTTP/1.1 200") == 120
     cluster.stop()
 
 

@@ -138,7 +138,8 @@ struct AdminClient: Sendable {
   /// - Parameters:
   ///   - arguments: The command name and its arguments.
   ///   - node: The node's client address.
-  ///   - timeout: How long to wait for the reply, or `nil` to wait indefinitely.
+  ///   - timeout: How long to wait for the reply, or `nil` to wait for as long as the node
+  ///     answers on other connections.
   /// - Returns: The reply, which may be an error reply.
   /// - Throws: `ClientError` if the connection fails or the node denies access.
   func send(
@@ -146,6 +147,8 @@ struct AdminClient: Sendable {
   ) async throws(ClientError) -> Reply {
     let client = try await RESPClient.connect(
       host: node.host, port: node.port, timeout: timeout, tls: tls)
+    let watchdog = timeout == nil ? Task { await close(client, onceUnresponsive: node) } : nil
+    defer { watchdog?.cancel() }
     do throws(ClientError) {
       try await authenticate(client)
       let reply = try await client.send(arguments)
@@ -156,6 +159,14 @@ struct AdminClient: Sendable {
       await client.close()
       throw error
     }
+  }
+
+  /// The kernel accepts connections for a frozen process, so only a reply shows that it runs.
+  private func close(_ client: RESPClient, onceUnresponsive node: PeerAddress) async {
+    repeat {
+      guard (try? await Task.sleep(for: .seconds(1))) != nil else { return }
+    } while (try? await send(["PING"], to: node, timeout: .seconds(5))) != nil
+    await client.close()
   }
 
   /// Waits for the reply to `AUTH`. A pipelined command could run even if `AUTH` failed.

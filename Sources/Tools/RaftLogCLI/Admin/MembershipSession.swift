@@ -85,12 +85,17 @@ struct MembershipSession {
   /// is being replaced.
   private func waitUntilCommitted() throws {
     var last = LogIndex.max
+    let deadline = ContinuousClock.now + Self.stallTimeout
     while true {
       let fields = try findLeader().fields
       func index(_ name: String) -> LogIndex { fields[name].flatMap { LogIndex($0) } ?? 0 }
       // A new leader may have a shorter log. Do not wait for entries that were discarded.
       last = min(last, index("last"))
       if index("commit") >= last { return }
+      guard ContinuousClock.now < deadline else {
+        throw CommandFailure(
+          .ioError, "the change has not been committed for 60 seconds; check `raftlog status`")
+      }
       Pause.milliseconds(20)
     }
   }

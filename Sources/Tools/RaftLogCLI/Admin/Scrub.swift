@@ -66,7 +66,7 @@ struct Scrub: RaftlogCommand {
       do throws(ClientError) {
         return try await client.send(["RAFT", subcommand], to: node, timeout: nil)
       } catch {
-        throw client.addingTLSHint(to: error)
+        throw ClientError("\(node.address): \(client.addingTLSHint(to: error))")
       }
     }
   }

@@ -33,6 +33,9 @@ package final class AdminHTTPServer: Sendable {
   private let limiter = ConnectionLimiter()
 
   private static let headerBytesMax = 64 << 10
+  /// SwiftNIO reads a half-closed socket to its end, so only this buffer bounds the requests that
+  /// can wait in memory.
+  private static let receiveBufferBytes: SocketOptionValue = 32 << 10
 
   /// Creates a server that is not yet listening.
   ///
@@ -52,6 +55,7 @@ package final class AdminHTTPServer: Sendable {
       let channel = try await host.bind(host: address, port: port) { [loop = host.loop] in
         ServerBootstrap(group: loop, childGroup: loop)
           .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
+          .serverChannelOption(.socketOption(.so_rcvbuf), value: Self.receiveBufferBytes)
           .serverChannelInitializer { channel in
             channel.eventLoop.makeCompletedFuture {
               try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
