@@ -247,11 +247,21 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
 
   // These methods require `prepare`. Each calls its closure once, on an unspecified thread.
 
-  /// Performs an encoded command.
+  /// Performs an encoded command, without waiting for its version to become active.
   package func perform(
     payload: Bytes, fence: Term? = nil, freesSpace: Bool = false,
     _ reply: consuming @escaping @Sendable (Result<Machine.Output, ReplicatedLogError>) -> Void
   ) {
+    // Only during an upgrade is it necessary to decode the command.
+    if case let active = preparedRuntime.activeVersion, active < Machine.supportedVersion,
+      let command = try? codec.decode(payload),
+      case let version = Machine.requiredVersion(for: command), version > active
+    {
+      let message =
+        "the command needs version \(version), but the active version is \(active); upgrade all "
+        + "members"
+      return reply(.failure(ReplicatedLogError(.inactiveVersion, message)))
+    }
     unsafe preparedRuntime.perform(
       payload, options: ProposalOptions(fence: fence, freesSpace: freesSpace),
       for: ProposalWaiter(reply))

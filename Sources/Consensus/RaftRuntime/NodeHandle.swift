@@ -252,11 +252,14 @@ package final class NodeHandle: Sendable {
     try await inspect { [loop] in loop.peers.status(of: $0) }
   }
 
-  /// Calls `body` with the Raft status, or with nil if the node is starting or has stopped.
-  package func withStatus(_ body: @escaping @Sendable (Status?) -> Void) {
-    let isScheduled = host.execute { [loop] in body(loop.stage.member.map(loop.peers.status)) }
-    if !isScheduled { body(nil) }
-  }
+  /// The Raft status, or nil unless the node is running. Use this on the event loop.
+  package var currentStatus: Status? { loop.stage.member.map(loop.peers.status) }
+
+  /// The readiness, or nil if the node has stopped. Use this on the event loop.
+  package var currentReadiness: Readiness? { loop.updateReadiness() }
+
+  /// Use this on the event loop.
+  package var isStopped: Bool { loop.stage.isStopped }
 
   /// Returns the node's readiness, or nil if the node has stopped.
   package func readiness() async -> Readiness? {
@@ -365,8 +368,14 @@ package final class NodeHandle: Sendable {
 
   /// Pauses between two attempts of a request.
   package func waitForRetry() async throws(ReplicatedLogError) {
-    try await onLoop { loop, reply in loop.proposals.waitForRetry(reply, context: loop) }
+    try await onLoop { loop, reply in
+      loop.retries.add { loop.stage.isStopped ? reply.fail(.stopped) : reply.succeed(()) }
+    }
   }
+
+  /// Runs `attempt` in a turn after a pause, or at once if the node has stopped. Call this on the
+  /// event loop.
+  package func retryLater(_ attempt: @escaping () -> Void) { loop.retries.add(attempt) }
 
   /// Runs a request on the event loop and waits for its reply.
   private func onLoop<Value: Sendable>(

@@ -44,6 +44,8 @@ package protocol NodeHost: AnyObject, Sendable {
   /// Milliseconds since the Unix epoch, for timestamps in entries. Raft does not depend on it.
   var wallClockMilliseconds: UInt64 { get }
   var isOnLoop: Bool { get }
+  /// Shares the event loop between the node and its clients. Use it on the event loop.
+  var turns: TurnScheduler { get }
   /// The queue for the node's log messages, or nil to call the log handler directly.
   var messageQueue: LogMessageQueue? { get }
   /// Returns a random number. The host supplies randomness so that simulations are reproducible.
@@ -115,6 +117,8 @@ package protocol PeerDelegate: AnyObject, Sendable {
   func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError)
   /// Returns true if this node's configuration has a member with the peer's ID and incarnation.
   func isMember(_ peer: PeerIdentity) -> Bool
+  /// Returns true if this node follows the peer, although its configuration does not list it yet.
+  func isUnlistedLeader(_ peer: PeerIdentity) -> Bool
   /// The group ID that packets must have, or nil while the node accepts no packets.
   var acceptedGroup: UID? { get }
   /// Processes a packet from the peer with the given incarnation.

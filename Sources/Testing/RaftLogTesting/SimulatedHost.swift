@@ -26,6 +26,7 @@ package final class SimulatedHost: NodeHost {
     var inbound: (bytesPerSecond: Int, busyUntil: UInt64)?
     /// The amount by which the wall clock is ahead, in milliseconds.
     var wallClockError = 0
+    var turns: TurnScheduler?
   }
 
   /// An outbound connection.
@@ -63,6 +64,7 @@ package final class SimulatedHost: NodeHost {
 
   /// Simulates a process crash. Pending work never runs.
   func kill() {
+    turns.discardTurns()
     state.withLock { state in
       state.isUp = false
       state.delegate = nil
@@ -125,6 +127,12 @@ package final class SimulatedHost: NodeHost {
     UInt64(Self.wallClockStart + state.withLock { $0.wallClockError }) + world.now / 1_000_000
   }
   package var isOnLoop: Bool { world.isRunning(self) }
+  package var turns: TurnScheduler {
+    state.withLock { state in
+      if state.turns == nil { state.turns = TurnScheduler(on: self) }
+      return state.turns!
+    }
+  }
   package func nextRandom() -> UInt64 { world.nextRandom() }
 
   package func execute(_ work: @escaping @Sendable () -> Void) -> Bool {

@@ -116,7 +116,10 @@ package final class SimulatedWorld: Sendable {
 
   /// Releases all hosts and events. They refer back to this object, so the reference cycles would
   /// otherwise leak.
-  package func shutdown() { state.withLock { ($0.hosts, $0.events) = ([:], EventQueue()) } }
+  package func shutdown() {
+    for host in state.withLock({ $0.hosts.values }) { host.turns.discardTurns() }
+    state.withLock { ($0.hosts, $0.events) = ([:], EventQueue()) }
+  }
 
   /// Returns the host of node `id`, or nil if it is down or partitioned from `other`.
   func reachableHost(_ id: NodeID, from other: NodeID) -> SimulatedHost? {

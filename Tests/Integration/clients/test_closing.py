@@ -1,15 +1,17 @@
 """The end of a connection: a half-close as with `nc -N`, `CLIENT KILL` and a shutdown."""
 
 import os
+import signal
 import socket
 import ssl
+import time
 
 import pytest
 
 from harness import resp
 from harness.certificates import Authority
 from harness.cluster import HOST
-from harness.process import TIMEOUT, Exit
+from harness.process import TIMEOUT, Exit, raftlog
 
 BODY = b"x" * 1_000_000
 
@@ -88,3 +90,35 @@ def test_shutdown_ends_a_wait_with_an_error(cluster, transport):
         node.process.terminate()
         assert reader.recv(100).startswith(b"-CLUSTERDOWN the node is shutting down")
     assert node.wait() == Exit.OK
+
+
+@pytest.mark.linux
+def test_late_input_does_not_reset_replies_that_are_still_in_the_kernel(cluster):
+    node = cluster.start(size=1).leader()
+    node.call("SET", "value", BODY)
+    with connect(node.client_port, "tcp") as connection, connection.makefile("rb") as reader:
+        connection.sendall(b"GET value\nQUIT\n")
+        # No event shows that the node's two seconds of lingering have passed.
+        time.sleep(3)
+        connection.sendall(b"PING\n")
+        assert reader.read().endswith(BODY + b"\r\n+OK\r\n")
+
+
+def test_consumer_that_disconnects_behind_a_long_pipeline_takes_no_record(cluster):
+    node = cluster.start(size=1).leader()
+    node.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+    with block(cluster, node, "tcp", b"XREADGROUP GROUP g c BLOCK 0 STREAMS s >\n") as consumer:
+        consumer.sendall(resp.encode("ECHO", BODY) * 12)
+    cluster.wait_until(lambda: "blocked_clients:0\r" in node.call("INFO"), "the wait ends")
+    node.call("XADD", "s", 1, "f", "v")
+    assert node.call("XPENDING", "s", "g")[0] == 0
+
+
+def test_scrub_gives_up_on_a_frozen_node(cluster):
+    node = cluster.start(size=1).leader()
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        result = raftlog("scrub", "--at", node.client_address, status=Exit.IO_ERROR)
+    finally:
+        node.process.send_signal(signal.SIGCONT)
+    assert node.client_address in result.stderr and "timed out" in result.stderr

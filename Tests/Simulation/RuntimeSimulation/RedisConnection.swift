@@ -3,7 +3,6 @@ import NIOCore
 import NIOEmbedded
 import RESPCodec
 import RESPServer
-import RaftLogTesting
 
 /// The client's end of a connection to the production server handler, over an embedded channel.
 final class RedisConnection: ChannelDuplexHandler, @unchecked Sendable {
@@ -11,7 +10,6 @@ final class RedisConnection: ChannelDuplexHandler, @unchecked Sendable {
   typealias OutboundIn = ByteBuffer
 
   private let channel = EmbeddedChannel()
-  private let host: SimulatedHost
   private var received: [UInt8] = []
   private var consumed = 0
   private var reader: CheckedContinuation<Void, Never>?
@@ -21,8 +19,7 @@ final class RedisConnection: ChannelDuplexHandler, @unchecked Sendable {
   /// Returns whether the node has been in an outage since the connection was opened.
   let hasSeenOutage: () -> Bool
 
-  init(to service: ClientService, on host: SimulatedHost, _ outages: OutageWatch) throws {
-    self.host = host
+  init(to service: ClientService, _ outages: OutageWatch) throws {
     hasSeenOutage = outages.observe()
     try channel.pipeline.syncOperations.addHandlers([self, service.makeHandler()])
     channel.connect(to: try SocketAddress(unixDomainSocketPath: "client"), promise: nil)
@@ -31,15 +28,6 @@ final class RedisConnection: ChannelDuplexHandler, @unchecked Sendable {
   static func encode(_ arguments: [String]) -> [UInt8] {
     Array(
       arguments.reduce("*\(arguments.count)\r\n") { $0 + "$\($1.utf8.count)\r\n\($1)\r\n" }.utf8)
-  }
-
-  /// Lets the timers of the server's handler follow the simulated clock. They stand still otherwise.
-  func startTimers() {
-    host.execute(at: host.now + .milliseconds(10)) { [self] in
-      guard channel.isActive else { return }
-      channel.embeddedEventLoop.advanceTime(by: .milliseconds(10))
-      startTimers()
-    }
   }
 
   func send(_ bytes: some Sequence<UInt8>) throws {

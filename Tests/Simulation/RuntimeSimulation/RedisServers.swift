@@ -47,7 +47,7 @@ final class RedisServers: @unchecked Sendable {
   {
     guard let (host, service, outages) = servers[node], host.isUp else { return nil }
     do {
-      let connection = try RedisConnection(to: service, on: host, outages)
+      let connection = try RedisConnection(to: service, outages)
       connections[node, default: []].append(connection)
       defer {
         connection.disconnect()

@@ -182,8 +182,8 @@ import Testing
     #expect(try lastReply(to: "MULTI", "INCR n", "EXEC") == "*-1" && increment(3) == ":2")
   }
 
-  /// After `QUIT` or a half-close, a client has one minute to read its remaining replies, and then
-  /// two seconds to close the connection.
+  /// After `QUIT` or a half-close, a client may pause for one minute before it reads its remaining
+  /// replies, and then has two seconds to close the connection.
   @Test(arguments: [false, true]) func closingConnectionDrainsRepliesUntilTimeout(
     _ isHalfClosed: Bool
   ) throws {
@@ -196,13 +196,32 @@ import Testing
       } else {
         try client.writeInbound(ByteBuffer(string: "QUIT\r\n"))
       }
-      client.embeddedEventLoop.advanceTime(by: .seconds(30))
+      cluster.advance(by: .seconds(30))
       #expect(client.isActive)
       if readsReplies { socket.completeWrites() }
-      client.embeddedEventLoop.advanceTime(by: .seconds(readsReplies ? 2 : 30))
+      cluster.advance(by: .seconds(readsReplies ? 3 : 31))
       #expect(!client.isActive)
       socket.completeWrites()
     }
+  }
+
+  @Test func closingConnectionStaysWhileItsClientReads() throws {
+    let client = try connect(to: try cluster.leader())
+    let socket = try client.pipeline.syncOperations.handler(type: MockSocket.self)
+    let context = try client.pipeline.syncOperations.context(handler: socket)
+    func setUnreadBytes(_ count: Int) {
+      context.flush()
+      context.write(NIOAny(ByteBuffer(repeating: 0, count: count)), promise: nil)
+    }
+    socket.stallsWrites = true
+    setUnreadBytes(2)
+    client.pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)
+    setUnreadBytes(1)
+    cluster.advance(by: .seconds(61))
+    #expect(client.isActive)
+    cluster.advance(by: .seconds(60))
+    #expect(!client.isActive)
+    socket.completeWrites()
   }
 }
 
@@ -224,6 +243,8 @@ private final class MockSocket: ChannelOutboundHandler {
     guard stallsWrites else { return context.write(data, promise: promise) }
     if let promise { pendingWrites.append(promise) }
   }
+
+  func flush(context: ChannelHandlerContext) { if !stallsWrites { context.flush() } }
 
   func completeWrites() {
     for promise in pendingWrites { promise.succeed() }

@@ -22,10 +22,10 @@ import Testing
       return ReplicatedStateMachine(configuration: configuration)
     }
     let leader = try cluster.leader()
-    turns = TurnScheduler(on: cluster.host(of: leader))
+    turns = cluster.host(of: leader).turns
     service = ClientService(
       cluster[leader], on: cluster.host(of: leader), ServerOptions(host: "", port: 0),
-      logger: Logger(label: "silent") { _ in SwiftLogNoOpLogHandler() }, turns: turns)
+      logger: Logger(label: "silent") { _ in SwiftLogNoOpLogHandler() })
   }
 
   /// Stands in for a socket, and counts the requests to read from it.
@@ -43,10 +43,12 @@ import Testing
     }
   }
 
-  private func connect(_ socket: Socket = Socket()) throws -> EmbeddedChannel {
+  private func connect(_ socket: Socket = Socket(), queue: TurnScheduler.Queue = .clients) throws
+    -> EmbeddedChannel
+  {
     let channel = EmbeddedChannel()
     try channel.pipeline.syncOperations.addHandlers(
-      socket, ReadPacer(turns, queue: .clients), service.makeHandler())
+      socket, ReadPacer(turns, queue: queue), service.makeHandler())
     try channel.connect(to: SocketAddress(unixDomainSocketPath: "client")).wait()
     return channel
   }
@@ -115,6 +117,49 @@ import Testing
     #expect(try replies(other) == "+PONG\r\n" && replies(busy).isEmpty)
     cluster.advance(by: .seconds(1))
     #expect(try replies(busy).utf8.count == 3_000_012)
+  }
+
+  /// A TLS connection starts in the queue of handshakes, and leaves it with its first request.
+  @Test func handshakesDoNotDelayEstablishedClients() throws {
+    let (established, new) = (try connect(queue: .handshakes), try connect(queue: .handshakes))
+    try established.writeInbound(ByteBuffer(string: "PING\r\n"))
+    for _ in 0..<100 { turns.enqueue(in: .handshakes) { turns.charge(.milliseconds(1)) } }
+    for client in [new, established] { try client.writeInbound(ByteBuffer(string: "PING\r\n")) }
+    cluster.advance(by: .microseconds(200))
+    #expect(try replies(established) == "+PONG\r\n+PONG\r\n" && replies(new) == "")
+    cluster.advance(by: .seconds(1))
+    #expect(try replies(new) == "+PONG\r\n")
+  }
+
+  @Test func blockedClientIsReadBeyondTheUsualBacklog() throws {
+    let socket = Socket()
+    let client = try connect(socket)
+    try client.writeInbound(ByteBuffer(string: "XREAD BLOCK 0 STREAMS s $\r\n"))
+    for bytes in [2 << 20, 14 << 20] {
+      try client.writeInbound(ByteBuffer(repeating: 10, count: bytes))
+      client.pipeline.read()
+      cluster.advance(by: .seconds(1))
+      #expect(socket.readCount == 1)
+    }
+  }
+
+  @Test func clientKillSelectsByTypeUserAndAge() throws {
+    let old = try connect()
+    cluster.advance(by: .seconds(10))
+    let (caller, subscriber, young) = (try connect(), try connect(), try connect())
+    try subscriber.writeInbound(ByteBuffer(string: "SUBSCRIBE +switch-master\r\n"))
+    func call(_ arguments: String) throws -> String {
+      try caller.writeInbound(ByteBuffer(string: "CLIENT \(arguments)\r\n"))
+      cluster.advance(by: .milliseconds(10))
+      return String(try replies(caller).dropLast())
+    }
+    #expect(try call("KILL TYPE other") == "-ERR Unknown client type 'other'")
+    #expect(try call("KILL USER admin") == "-ERR No such user 'admin'")
+    #expect(try call("KILL MAXAGE 0") == "-ERR maxage should be greater than 0")
+    #expect(try call("KILL TYPE replica") == ":0")
+    #expect(try call("KILL MAXAGE 5") == ":1" && !old.isActive)
+    #expect(try call("KILL TYPE normal USER default") == ":1" && !young.isActive)
+    #expect(try call("KILL TYPE pubsub") == ":1" && !subscriber.isActive)
   }
 
   @Test func clientKillTakesManyTurns() throws {

@@ -16,11 +16,49 @@ import Testing
       async let transfer: Void? =
         isTransferring ? try? cluster[leader].transferLeadership(to: hung) : nil
       try await cluster.sleep(for: .milliseconds(1))
-      runtime.host.execute { runtime.resign { runtime.withStatus { roles.append($0?.role) } } }
+      runtime.host.execute { runtime.resign { roles.append(runtime.currentStatus?.role) } }
       try await cluster.sleep(for: .seconds(2))
       await transfer
     }
     #expect(roles.all == [.follower])
+  }
+
+  @Test(arguments: 1...4 as ClosedRange<NodeID>)
+  func leadershipDoesNotPassToAStoppingVoter(_ offset: NodeID) async throws {
+    let cluster = try TestCluster(nodes: 5) { Sum.node($0) }
+    let leader = try cluster.leader()
+    let staying = (leader - 1 + offset) % 5 + 1
+    let stopping = cluster.nodes.filter { $0 != leader && $0 != staying }
+    cluster.advance(by: .seconds(1))
+    let term = try #require(cluster[leader].preparedRuntime.leaderTerm)
+    for id in stopping { cluster.resign(id) }
+    cluster.advance(by: .milliseconds(10))
+    let error = await #expect(throws: ReplicatedLogError.self) {
+      try await cluster.run { try await cluster[leader].transferLeadership(to: stopping[0]) }
+    }
+    #expect(error?.message == "node \(stopping[0]) is shutting down; choose another voter")
+    cluster.resign(leader)
+    cluster.advance(by: .seconds(1))
+    #expect(cluster[staying].preparedRuntime.leaderTerm == term + 1)
+
+    try cluster.restart(stopping[0])
+    cluster.advance(by: .seconds(1))
+    try await cluster.run { try await cluster[staying].transferLeadership(to: stopping[0]) }
+  }
+
+  @Test func voterThatStopsDuringATransferPassesLeadershipOn() throws {
+    let cluster = try TestCluster { Sum.node($0) }
+    let leader = try cluster.leader()
+    let target = leader % 3 + 1
+    cluster.advance(by: .seconds(1))
+    let term = try #require(cluster[leader].preparedRuntime.leaderTerm)
+    cluster.setRoundTripDelay(.milliseconds(20))
+    _ = cluster.start { try await cluster[leader].transferLeadership(to: target) }
+    cluster.advance(by: .milliseconds(1))
+    cluster.resign(target)
+    cluster.advance(by: .seconds(2))
+    let status = try #require(cluster[target].preparedRuntime.currentStatus)
+    #expect(status.term == term + 2 && status.role == .follower && status.leader != nil)
   }
 
   /// Clients on all nodes write and read continuously. A graceful stop also transfers leadership.
@@ -147,5 +185,13 @@ import Testing
       #expect(states.first?.leader == first && states.last?.leader == nil)
       #expect(states.filter(\.isLeader).map(\.term) == [states[0].term + 1])
     }
+  }
+}
+
+extension TestCluster {
+  /// Begins a shutdown as a server does, which keeps the node running while it drains its clients.
+  fileprivate func resign(_ id: NodeID) {
+    let runtime = anyNode(id).preparedRuntime
+    runtime.host.execute { runtime.resign {} }
   }
 }

@@ -141,6 +141,25 @@ extension TestCluster {
     }
   }
 
+  /// The Redis server proposes its commands in this way.
+  @Test func encodedCommandIsRejectedUntilItsVersionIsActive() throws {
+    let new = try TestCluster(node: Journal<Three>.node)
+    try new.withProgram(Journal<Two>.node).restart(2)
+    try new.perform(1, on: 1)
+    let errors = Recorded<ReplicatedLogError.Code?>()
+    for version in [2, 3] {
+      new[1].perform(payload: Bytes("\(version)")) { result in
+        if case .failure(let error) = result {
+          errors.append(error.code)
+        } else {
+          errors.append(nil)
+        }
+      }
+      new.advance(by: .seconds(1))
+    }
+    #expect(errors.all == [nil, .inactiveVersion])
+  }
+
   @Test func newClusterStartsAtTheLowestVersionOfItsFounders() async throws {
     let new = try TestCluster(node: Journal<Three>.node)
     try new.withProgram(Journal<Two>.node).restart(2)

@@ -15,6 +15,7 @@ import Testing
     var handshakeError: HandshakeError?
     var violation: ProtocolViolation?
     var members: Set<NodeID> = [2]
+    var leader: NodeID?
     private(set) var packets: [Packet] = []
     private(set) var disconnectedPeers: [NodeID] = []
     private(set) var partialFrameSenders: [NodeID] = []
@@ -39,6 +40,7 @@ import Testing
       if let handshakeError { throw handshakeError }
     }
     override func isMember(_ peer: PeerIdentity) -> Bool { members.contains(peer.id) }
+    override func isUnlistedLeader(_ peer: PeerIdentity) -> Bool { peer.id == leader }
     override func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {
       packets.append(packet)
       if let violation { throw violation }
@@ -215,6 +217,22 @@ import Testing
     #expect(!channels[1].isActive && channels[2].isActive && channels[2].isReading)
     node.loop.advanceTime(by: .seconds(60))
     #expect(channels[2].isActive, "no other sender is waiting")
+  }
+
+  @Test func hugeFrameOfANonMemberIsSkippedUnlessItLeads() throws {
+    let node = Node()
+    let channel = try node.accept()
+    try channel.receive(.hello(hello(8).encoded))
+    let junk = Bytes([UInt8](repeating: 0, count: PeerFrame.strangerBytesMax + 1))
+    var input = ByteBuffer()
+    input.writeFrame(.packet(junk))
+    input.writeFrame(packet(from: 8))
+    try channel.writeInbound(input.readSlice(length: 5000)!)
+    try channel.writeInbound(input)
+    #expect(channel.isActive && node.packets.count == 1)
+    node.leader = 8
+    try channel.receive(.packet(junk))
+    #expect(!channel.isActive, "the frame is decoded, and is invalid")
   }
 
   /// Sending a few bytes at a time must not extend the deadline for a large frame.

@@ -21,6 +21,7 @@ package struct PeerRegistry: Sendable {
     var clientAddress = ""
     /// The supported version in the peer's latest handshake.
     var supportedVersion = 1
+    var isStopping = false
   }
 
   /// One record per incarnation, ordered from the oldest handshake to the newest.
@@ -49,7 +50,7 @@ package struct PeerRegistry: Sendable {
     if let boot = hello.boots.last {
       (record.boot, record.clientAddress) = (boot, hello.clientAddress)
     }
-    record.supportedVersion = hello.supportedVersion
+    (record.supportedVersion, record.isStopping) = (hello.supportedVersion, hello.isStopping)
     peers.append(record)
     if peers.count > Self.peersMax { peers.removeFirst() }
   }
@@ -62,6 +63,11 @@ package struct PeerRegistry: Sendable {
   /// Returns the version that an incarnation last reported, or nil if it has sent no handshake.
   package func supportedVersion(of incarnation: UID) -> Int? {
     peers.last { $0.incarnation == incarnation }?.supportedVersion
+  }
+
+  /// Returns whether the latest handshake of an incarnation announced a shutdown.
+  package func isStopping(_ incarnation: UID) -> Bool {
+    peers.last { $0.incarnation == incarnation }?.isStopping ?? false
   }
 
   /// Records the boot in an admitted reply that came from the peer's configured address.

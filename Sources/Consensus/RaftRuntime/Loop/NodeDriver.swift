@@ -24,6 +24,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   let monitor: ReadinessMonitor
   let waiters = LaneWaiters()
   let indexWaiters: IndexWaiters
+  /// The requests that wait for another attempt, usually for lack of a leader.
+  let retries: RetryQueue
 
   private let options: ReplicatedLogOptions
   private let host: any NodeHost
@@ -43,8 +45,11 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   /// know the new term and still forward proposals to this node. If it closed its connections
   /// earlier, the outcome of those proposals would be unknown.
   private var forwardingEnd: Duration?
-  /// The voters to which a stopping leader has tried to transfer leadership.
+  /// The voters to which a stopping leader has tried to transfer leadership in its term.
   private var triedSuccessors: [NodeID] = []
+  private var isHandingOver = false
+  /// The completions of `resign` that wait for a transfer.
+  private var resignations: [() -> Void] = []
   /// The error to report when the log has closed.
   private var failure: NodeError?
   /// The reason with which requests are rejected once the node has stopped.
@@ -71,6 +76,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     monitor = ReadinessMonitor(
       options, host: host, io: io, applier: applier, proposals: proposals, peers: peers)
     indexWaiters = IndexWaiters(host: host, monitor: monitor)
+    retries = RetryQueue(
+      on: host, interval: LeaderWait.retryInterval, pausePerRequest: .microseconds(40))
   }
 
   // MARK: Startup
@@ -233,6 +240,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     }
     subscriptions.resumeSubscribers(of: member, context: self)
     indexWaiters.resume(for: member)
+    // A stopping node can still be elected, or be chosen by a leader that has not heard the news.
+    if isShutdownAnnounced, member.node.roleKind == .leader { handOver() }
     proposals.proposeReadyBatches(context: self)
     host.flush()
     scheduleDeadline(member)
@@ -276,6 +285,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     case .roleChanged(let role, let term, let leader):
       leaderReadyIndex = role == .leader ? member.node.lastPosition.index : nil
       leadership.publish(Leadership(term: term, leader: leader))
+      if role == .leader { triedSuccessors = [] }
+      if leader != nil { retries.wake() }
       peers.leaderChanged(to: leader)
       reporter.roleChanged(to: role, term: term, leader: leader)
     case .halt(let reason): halted(reason)
@@ -330,6 +341,13 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
 
   func changeCluster(_ change: ClusterChange, _ reply: Reply<LogPosition>) {
     guard let member = member(orFail: reply) else { return }
+    if case .transferLeadership(let target) = change, member.node.roleKind == .leader,
+      peers.isStopping(target)
+    {
+      return reply.fail(
+        ReplicatedLogError(.invalidRequest, "node \(target) is shutting down; choose another voter")
+      )
+    }
     member.membership.submit(change, status: peers.status(of: member), reply)
   }
 
@@ -367,20 +385,35 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   /// each voter has been tried. The node keeps serving requests.
   func resign(then completion: @escaping @Sendable () -> Void) {
     announceShutdown()
+    peers.announceShutdown()
+    resignations.append(completion)
+    handOver()
+  }
+
+  /// Transfers leadership to the next voter that is not stopping, if this node leads.
+  private func handOver() {
+    guard !isHandingOver else { return }
     guard let member = stage.member,
-      let successor = member.node.status.successor(except: triedSuccessors)
-    else { return completion() }
+      let successor = member.node.status.successor(except: {
+        triedSuccessors.contains($0) || peers.isStopping($0)
+      })
+    else { return exchange(&resignations, with: []).forEach { $0() } }
+    isHandingOver = true
     let timeout = member.node.operationTimeout
+    let resume: @Sendable () -> Void = { [self] in
+      isHandingOver = false
+      handOver()
+    }
     member.membership.transferLeadership(to: successor) { [self] outcome in
       if case .failure(let error) = outcome.result, error.isDuringTransfer {
         // Wait for the transfer that is in progress.
-        return host.execute(at: host.now + .milliseconds(10)) { [self] in resign(then: completion) }
+        return host.execute(at: host.now + .milliseconds(10), resume)
       }
       // A voter that has just hung still looks responsive.
       triedSuccessors.append(successor)
       forwardingEnd = host.now + timeout
       // The node may be in the middle of a step.
-      if !host.execute({ [self] in resign(then: completion) }) { completion() }
+      if !host.execute(resume) { resume() }
     }
   }
 
@@ -403,7 +436,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   private func closeWhenDrained(until deadline: Duration) {
     guard let member = stage.member else { return }
     guard host.now < deadline, member.node.roleKind != .halted,
-      proposals.hasPendingProposals || member.applyScheduler.hasWaiters(after: member.node.applied)
+      isHandingOver || proposals.hasPendingProposals
+        || member.applyScheduler.hasWaiters(after: member.node.applied)
     else {
       io.retryingDirectory.stopWaiting()
       return step(.close)
@@ -440,6 +474,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     announceShutdown()
     peers.shutdown()
     proposals.shutdown(haltReason)
+    retries.shutdown()
     subscriptions.shutdown()
     indexWaiters.shutdown()
     if let member = previous.member {
@@ -461,11 +496,11 @@ extension Status {
   /// The best target for a leadership transfer: the voter with the highest match index among the
   /// responsive peers in the `replicating` state. Nil if there is no such voter or this node is not
   /// the leader.
-  fileprivate func successor(except excluded: [NodeID]) -> NodeID? {
+  fileprivate func successor(except isExcluded: (NodeID) -> Bool) -> NodeID? {
     guard role == .leader else { return nil }
     return peers.filter {
       $0.state == .replicating && $0.isResponsive && configuration.configuration.isVoter($0.id)
-        && !excluded.contains($0.id)
+        && !isExcluded($0.id)
     }.max { $0.match < $1.match }?.id
   }
 }

@@ -19,6 +19,7 @@ final class PeerManager: @unchecked Sendable {
   private var identity: PeerIdentity
   private(set) var acceptedGroup: UID?
   private var isListening = false
+  private var isShutdownAnnounced = false
   private var addresses: AddressBook
   private var registry = PeerRegistry()
   /// Whether a peer has reported this node's removal since a leader last contacted this node.
@@ -134,6 +135,16 @@ final class PeerManager: @unchecked Sendable {
     }
   }
 
+  /// Tells the peers not to transfer leadership to this node.
+  func announceShutdown() {
+    if !exchange(&isShutdownAnnounced, with: true) { host.announce() }
+  }
+
+  /// Returns whether a member has announced its shutdown, and has not restarted since.
+  func isStopping(_ peer: NodeID) -> Bool {
+    member?.node.incarnation(of: peer).map { registry.isStopping($0) } ?? false
+  }
+
   func shutdown() {
     context = nil
     acceptedGroup = nil
@@ -157,6 +168,7 @@ extension PeerManager: PeerDelegate {
       identity, address: localAddress?.address ?? "", clientAddress: clientAddress ?? "")
     hello.stateBytesMax = stateLimits.local
     hello.clusterName = clusterName
+    hello.isStopping = isShutdownAnnounced
     hello.supportedVersion = applier.supportedVersion
     if let member { hello.boots = member.node.boots }
     return hello
@@ -236,6 +248,11 @@ extension PeerManager: PeerDelegate {
   func isMember(_ peer: PeerIdentity) -> Bool {
     guard let member else { return false }
     return member.node.incarnation(of: peer.id) == peer.incarnation
+  }
+
+  func isUnlistedLeader(_ peer: PeerIdentity) -> Bool {
+    guard let member, member.node.incarnation(of: peer.id) == nil else { return false }
+    return member.node.status.leader == peer.id
   }
 
   func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {

@@ -5,14 +5,12 @@ import RaftNode
 
 /// Batches proposals, submits them to the node and routes the outcomes back to the callers.
 ///
-/// It also tracks reads and cluster changes, which share its request IDs and its retry timer.
+/// It also tracks reads and cluster changes, which share its request IDs.
 ///
 /// Invariants:
 /// - Every request completes exactly once, at the latest in `shutdown`.
 /// - Only `submit` may be called outside the event loop.
 final class ProposalPipeline: @unchecked Sendable {
-  private static let rejectionDelay = Duration.milliseconds(1)
-
   private let host: any NodeHost
   private let entryBytesMax: Int
   private let queue: ProposalQueue
@@ -23,11 +21,10 @@ final class ProposalPipeline: @unchecked Sendable {
   /// The conditional batch that is in flight. Later batches wait for it, because a new leader can
   /// accept them before it can check the condition. The batch could then not be retried in order.
   private var conditionalBatch: RequestID?
-  /// The promises that `waitForRetry` has registered. Each belongs to a task that retries a read or
-  /// an administrative request when the retry timer fires.
-  private var retryWaiters: [Reply<Void>] = []
   private var isRetryScheduled = false
-  private var delayedRejections: [() -> Void] = []
+  /// Delays rejections. Otherwise a caller that retries immediately could keep the event loop from
+  /// processing the events that would let the request succeed.
+  private let rejections: RetryQueue
   /// True while `proposeReadyBatches` runs. Prevents recursion, because that method steps the node
   /// and every step ends by calling it again.
   private var isProposing = false
@@ -40,6 +37,7 @@ final class ProposalPipeline: @unchecked Sendable {
     entryBytesMax = options.node.engine.entryBytesMax
     queue = ProposalQueue(ProposalMetrics(options.id, options.metrics))
     leaderWait = LeaderWait(queue, timeout: options.leaderTimeout)
+    rejections = RetryQueue(on: host, interval: .milliseconds(1))
   }
 
   // MARK: Proposals
@@ -119,7 +117,7 @@ final class ProposalPipeline: @unchecked Sendable {
         batch.count, proposedAt: proposedAt, queued: queue.count, at: host.now)
       resolve(batch, outcome, context: context)
     } else if let reply = requests.removeChange(id) {
-      if case .rejected = outcome { delayRejection { reply(outcome) } } else { reply(outcome) }
+      if case .rejected = outcome { rejections.add { reply(outcome) } } else { reply(outcome) }
     }
   }
 
@@ -130,7 +128,7 @@ final class ProposalPipeline: @unchecked Sendable {
       return scheduleRetry(context: context)
     }
     if case .rejected = outcome {
-      delayRejection { batch.resolve(outcome) }
+      rejections.add { batch.resolve(outcome) }
     } else {
       batch.resolve(outcome)
     }
@@ -154,7 +152,7 @@ final class ProposalPipeline: @unchecked Sendable {
   func requestReadIndex(context: some NodeContext, _ reply: @escaping PendingRequests.IndexReply) {
     guard context.stage.isActiveMember else {
       let reason = context.stage.rejection
-      return delayRejection { reply(.failure(ReplicatedLogError(reason))) }
+      return rejections.add { reply(.failure(ReplicatedLogError(reason))) }
     }
     let id = requests.register(read: reply)
     context.step(.read(id))
@@ -167,17 +165,10 @@ final class ProposalPipeline: @unchecked Sendable {
 
   func rejectRead(_ id: RequestID, _ reason: RejectionReason) {
     guard let reply = requests.removeRead(id) else { return }
-    delayRejection { reply(.failure(ReplicatedLogError(reason))) }
+    rejections.add { reply(.failure(ReplicatedLogError(reason))) }
   }
 
-  // MARK: Retries and rejections
-
-  /// Completes `reply` when a request that found no leader should be attempted again.
-  func waitForRetry(_ reply: Reply<Void>, context: some NodeContext) {
-    guard !isShutDown else { return reply.fail(ReplicatedLogError(context.stage.rejection)) }
-    retryWaiters.append(reply)
-    scheduleRetry(context: context)
-  }
+  // MARK: Retries
 
   private func scheduleRetry(context: some NodeContext) {
     guard !isRetryScheduled else { return }
@@ -185,7 +176,6 @@ final class ProposalPipeline: @unchecked Sendable {
     host.execute(at: host.now + LeaderWait.retryInterval) { [self] in
       guard !isShutDown else { return }
       isRetryScheduled = false
-      for reply in exchange(&retryWaiters, with: []) { reply.succeed(()) }
       leaderWait.poll(at: host.now, hasBatchesInFlight: requests.hasBatchesInFlight)
       if leaderWait.isPaused {
         scheduleRetry(context: context)
@@ -193,20 +183,6 @@ final class ProposalPipeline: @unchecked Sendable {
         proposeReadyBatches(context: context)
       }
     }
-  }
-
-  /// Delivers a rejection after a short delay. Otherwise a caller that retries immediately could
-  /// keep the event loop from processing the events that would let the request succeed.
-  private func delayRejection(_ deliver: @escaping () -> Void) {
-    // Timers may no longer fire after shutdown.
-    guard !isShutDown else { return deliver() }
-    delayedRejections.append(deliver)
-    guard delayedRejections.count == 1 else { return }
-    host.execute(at: host.now + Self.rejectionDelay) { [self] in deliverRejections() }
-  }
-
-  private func deliverRejections() {
-    for deliver in exchange(&delayedRejections, with: []) { deliver() }
   }
 
   // MARK: Shutdown
@@ -219,9 +195,8 @@ final class ProposalPipeline: @unchecked Sendable {
   /// Fails all pending and future requests. Proposals in flight have an unknown outcome.
   func shutdown(_ reason: HaltReason) {
     isShutDown = true
-    deliverRejections()
+    rejections.shutdown()
     for fail in requests.removeAll() { fail() }
-    for reply in exchange(&retryWaiters, with: []) { reply.fail(.stopped) }
     queue.shutdown(reason)
   }
 }

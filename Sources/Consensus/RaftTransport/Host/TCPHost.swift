@@ -42,7 +42,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   private let pendingWork = Mutex<[WorkItem]>([])
 
   // These properties are confined to the event loop.
-  package private(set) lazy var turns = TurnScheduler(on: self)
+  private let polls = PollNotifier()
+  package private(set) lazy var turns = TurnScheduler(on: self, runAfterPoll: polls.notify)
   private var links: [PeerLink] = []
   private weak var delegate: (any PeerDelegate)?
   private var listener: (any Channel)?
@@ -203,7 +204,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
 
   package func listen(as localAddress: PeerAddress, _ delegate: any PeerDelegate) {
     self.delegate = delegate
-    turns.polls.open(on: loop, shared: shared)
+    polls.open(on: loop, shared: shared)
     let bootstrap = PeerListener(logger: logger, delegate: delegate, tls: tls, turns: turns)
       .bootstrap(on: loop, shared: shared, policy: bindPolicy)
     bind(bootstrap, host: localAddress.host, port: localAddress.port) { [self] result in

@@ -27,6 +27,9 @@ package enum PeerFrame {
   /// smaller than that.
   static let bytesMax = (4 << 20) + Layout.entryBytesMax
 
+  /// The largest payload that is read from a peer that is neither a member nor the leader.
+  package static let strangerBytesMax = 2 << 20
+
   fileprivate enum Kind: UInt8 {
     case hello = 1
     case rejection = 2
@@ -72,17 +75,27 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
 
   /// Returns true once the peer may send large frames.
   let isHandshakeComplete: () -> Bool
+  /// Returns true if frames above `PeerFrame.strangerBytesMax` must be skipped.
+  let isStranger: () -> Bool
   /// Called each time data arrives for an incomplete frame whose payload length exceeds
   /// `PeerFrame.handshakeBytesMax`.
   let onPartialFrame: () -> Void
+  /// The rest of the frame that is being skipped.
+  private var skippedBytes = 0
 
-  package init(isHandshakeComplete: @escaping () -> Bool, onPartialFrame: @escaping () -> Void = {})
-  {
+  package init(
+    isHandshakeComplete: @escaping () -> Bool, isStranger: @escaping () -> Bool = { false },
+    onPartialFrame: @escaping () -> Void = {}
+  ) {
     self.isHandshakeComplete = isHandshakeComplete
+    self.isStranger = isStranger
     self.onPartialFrame = onPartialFrame
   }
 
   package mutating func decode(buffer: inout ByteBuffer) throws -> PeerFrame? {
+    let skipped = min(skippedBytes, buffer.readableBytes)
+    buffer.moveReaderIndex(forwardBy: skipped)
+    skippedBytes -= skipped
     guard buffer.readableBytes >= PeerFrame.headerBytes,
       let count = buffer.getInteger(at: buffer.readerIndex, endianness: .little, as: UInt32.self),
       let raw = buffer.getInteger(at: buffer.readerIndex + 4, as: UInt8.self)
@@ -93,6 +106,12 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
     }
     guard let kind = PeerFrame.Kind(rawValue: raw) else {
       throw FrameError(reason: "unknown frame kind \(raw)")
+    }
+    // Keep the connection. If the sender is a new leader, the heartbeats behind this frame will say
+    // so, and it will send the frame again.
+    if count > PeerFrame.strangerBytesMax, isStranger() {
+      skippedBytes = PeerFrame.headerBytes + Int(count)
+      return try decode(buffer: &buffer)
     }
     guard buffer.readableBytes >= PeerFrame.headerBytes + Int(count) else {
       if count > PeerFrame.handshakeBytesMax { onPartialFrame() }

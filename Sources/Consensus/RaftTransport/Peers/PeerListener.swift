@@ -14,7 +14,8 @@ package import RaftRuntime
 /// - A packet is delivered only if its sender ID is the ID from the connection's handshake.
 /// - A peer that violates the protocol is sent the reason and disconnected.
 /// - A member's connection is never closed to make room for a non-member's connection.
-/// - `LargeFrameLimiter` bounds the memory that connections from non-members use.
+/// - `LargeFrameLimiter` bounds the memory that connections from non-members use. Only the
+///   leader among them may send a frame that takes long to process.
 /// - A `ReadPacer` bounds the time for which a connection holds the event loop. Members go first.
 /// - All state is confined to the event loop.
 package final class PeerListener: @unchecked Sendable {
@@ -82,9 +83,10 @@ package final class PeerListener: @unchecked Sendable {
     channel.closeFuture.assumeIsolated().whenComplete { [self] _ in remove(connection) }
     if let pacer = connection.pacer { try channel.pipeline.syncOperations.addHandler(pacer) }
     try tls?.addServerHandler(channel, for: .peer)
-    let decoder = FrameDecoder(isHandshakeComplete: { connection.hello != nil }) { [weak self] in
-      self?.receivedPartialFrame(on: connection)
-    }
+    let decoder = FrameDecoder(
+      isHandshakeComplete: { connection.hello != nil },
+      isStranger: { [weak self] in self?.isStranger(connection) ?? true },
+      onPartialFrame: { [weak self] in self?.receivedPartialFrame(on: connection) })
     try channel.pipeline.syncOperations.addHandlers(
       ByteToMessageHandler(decoder), PeerHandler(connection, self, delegate, logger))
   }
@@ -104,6 +106,11 @@ package final class PeerListener: @unchecked Sendable {
   private func isMember(_ connection: InboundConnection) -> Bool {
     guard let hello = connection.hello else { return false }
     return delegate?.isMember(hello.identity) ?? false
+  }
+
+  private func isStranger(_ connection: InboundConnection) -> Bool {
+    guard let peer = connection.hello?.identity, let delegate else { return true }
+    return !delegate.isMember(peer) && !delegate.isUnlistedLeader(peer)
   }
 
   /// Tells the limiter, and periodically the node, that part of a large frame has arrived.

@@ -1,5 +1,6 @@
 import DequeModule
 package import NIOCore
+package import RaftRuntime
 
 /// Passes a connection's input to its pipeline in the turns of a `TurnScheduler`, and stops reading
 /// while input waits for a turn.
@@ -17,10 +18,12 @@ package final class ReadPacer: ChannelDuplexHandler {
   private var isWaiting = false
   private var isReadPending = false
   private var isHalfClosePending = false
+  private var passedBytes = 0
+  /// The value of `passedBytes` for which `afterArrivedInput` waits, and its completion.
+  private var mark: (bytes: Int, completion: () -> Void)?
 
   /// The limit on `TurnScheduler.heldBytes`, apart from one read per connection.
   private static let heldBytesMax = 64 << 20
-  private static let httpReadsMax = 8
 
   package init(_ turns: TurnScheduler, queue: TurnScheduler.Queue) {
     (self.turns, self.queue) = (turns, queue)
@@ -47,6 +50,14 @@ package final class ReadPacer: ChannelDuplexHandler {
     if queue == .members { limitReads(of: channel, count: 4, bytes: 1 << 20) }
   }
 
+  /// Calls `completion` once the input that has arrived so far has been passed on, including the
+  /// input in the socket. Does not call it if the input ends or the channel closes first.
+  package func afterArrivedInput(of channel: any Channel, _ completion: @escaping () -> Void) {
+    let readBytes = held.reduce(passedBytes) { $0 + $1.readableBytes }
+    let bytes = max(readBytes, SocketCounters(of: channel).receivedBytes)
+    if bytes > passedBytes { mark = (bytes, completion) } else { completion() }
+  }
+
   private func limitReads(of channel: any Channel, count: UInt, bytes: Int) {
     let allocator = AdaptiveRecvByteBufferAllocator(minimum: 1024, initial: 4096, maximum: bytes)
     // Setting an option fails only if the channel has closed.
@@ -58,9 +69,7 @@ package final class ReadPacer: ChannelDuplexHandler {
     let bytes = unwrapInboundIn(data)
     turns.heldBytes += bytes.readableBytes
     held.append(bytes)
-    // SwiftNIO reads a half-closed socket to its end, even if no read was requested. The next
-    // handlers have a memory budget for that input, except those for HTTP.
-    if queue == .http, held.count > Self.httpReadsMax { return context.close(promise: nil) }
+    // SwiftNIO reads a half-closed socket to its end, even if no read was requested.
     guard isWaiting, turns.heldBytes > Self.heldBytesMax else { return }
     while !held.isEmpty { passPiece(context) }
     context.fireChannelReadComplete()
@@ -80,6 +89,7 @@ package final class ReadPacer: ChannelDuplexHandler {
 
   package func channelInactive(context: ChannelHandlerContext) {
     while let bytes = held.popFirst() { turns.heldBytes -= bytes.readableBytes }
+    mark = nil
     context.fireChannelInactive()
   }
 
@@ -95,6 +105,7 @@ package final class ReadPacer: ChannelDuplexHandler {
   private func takeTurn(_ context: ChannelHandlerContext) {
     repeat { passPiece(context) } while !held.isEmpty && !turns.isTurnOver
     context.fireChannelReadComplete()
+    if let bytes = mark?.bytes, passedBytes >= bytes { mark.take()?.completion() }
     guard held.isEmpty else { return waitForTurn(context) }
     isWaiting = false
     if exchange(&isHalfClosePending, with: false) {
@@ -109,6 +120,7 @@ package final class ReadPacer: ChannelDuplexHandler {
       held.prepend(exchange(&piece, with: first))
     }
     turns.heldBytes -= piece.readableBytes
+    passedBytes += piece.readableBytes
     // The loop reads from all ready sockets at once. Counting that work limits the number of
     // sockets that one slice lets read again.
     if queue != .members { turns.charge(.nanoseconds(piece.readableBytes)) }

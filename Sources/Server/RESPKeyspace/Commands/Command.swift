@@ -65,6 +65,29 @@ extension Command {
   /// Whether the command can add data. See `WriteCommand.canGrow`.
   package var canGrow: Bool { if case .write(let write) = self { write.canGrow } else { false } }
 
+  /// The version of the state machine that introduced the command, or the newest of its options.
+  /// There is no default, so that a new command cannot enter the log without stating one.
+  package var requiredVersion: Int {
+    switch self {
+    case .read(let read):
+      switch read {
+      case .get, .length, .exists, .getMany, .type, .keyCount, .streamLength, .streamRange,
+        .streamRead, .streamInfo, .pending, .retention, .timeToLive, .scan, .constant:
+        1
+      }
+    case .write(let write):
+      switch write {
+      case .set, .setIfAbsent, .setMany, .delete, .increment, .append, .clear, .getAndExpire,
+        .getAndDelete, .deleteIfEqual, .expire, .persist, .appendToStream, .trimStream,
+        .deleteRecords, .setStreamID, .setRetention, .group, .readGroup, .acknowledge, .claim,
+        .autoClaim:
+        1
+      case .session(.open): 1
+      case .session(.perform(let write, _)): Command.write(write).requiredVersion
+      }
+    }
+  }
+
   /// The keys that the command names, in order.
   package var keys: [[UInt8]] {
     switch self {

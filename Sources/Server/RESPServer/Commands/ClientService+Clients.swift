@@ -1,5 +1,5 @@
 import RESPCodec
-import RaftTransport
+import RaftLog
 
 // The `CLIENT` subcommands that need the open connections. They run on the event loop.
 extension ClientService {
@@ -11,17 +11,17 @@ extension ClientService {
     case .info: caller.finish(ticket, .text(caller.infoLine + "\n"))
     case .unblock(let id, let withError):
       caller.finish(ticket, .integer(clients[id]?.unblock(withError: withError) == true ? 1 : 0))
-    case .list(let ids):
+    case .list(let filter):
       var lines: [String] = []
-      visitClients(ids, for: caller, ticket) { handler in
+      visitClients(filter, for: caller, ticket) { handler in
         lines.append(handler.infoLine + "\n")
       } completion: {
         caller.finishInTask(ticket) { [lines] in .text(lines.joined()) }
       }
     case .kill(let filter, let isOldForm):
       var (count, includesCaller) = (Int64(0), false)
-      visitClients(filter.id.map { [$0] }, for: caller, ticket) { handler in
-        guard filter.matches(handler), !(filter.skipsCaller && handler === caller) else { return }
+      visitClients(filter, for: caller, ticket) { handler in
+        guard !(filter.skipsCaller && handler === caller) else { return }
         count += 1
         if handler === caller { includesCaller = true } else { handler.disconnect() }
       } completion: {
@@ -32,24 +32,26 @@ extension ClientService {
     }
   }
 
-  /// Calls `visit` with each of the given clients, or all clients, that is still connected when it
+  /// Calls `visit` with each of the matching clients that is still connected when it
   /// is reached. This can take many turns. Only one command at a time is in progress, which bounds
   /// the memory of the partial results.
   private func visitClients(
-    _ ids: [UInt64]?, for caller: ClientHandler, _ ticket: ConnectionStateMachine.Ticket,
+    _ filter: ClientFilter, for caller: ClientHandler, _ ticket: ConnectionStateMachine.Ticket,
     visit: @escaping (ClientHandler) -> Void, completion: @escaping () -> Void
   ) {
     turns.enqueue(in: .administration) { [clients] in
-      if caller.isWaiting(for: ticket) {
-        clients.visit(ids.map { Set($0).sorted() } ?? clients.ids, visit, then: completion)
-      }
+      guard caller.isWaiting(for: ticket) else { return }
+      let ids = filter.ids.map { Set($0).sorted() } ?? clients.ids
+      clients.visit(ids, { if filter.matches($0) { visit($0) } }, then: completion)
     }
   }
 }
 
 extension ClientFilter {
   fileprivate func matches(_ handler: ClientHandler) -> Bool {
-    (address ?? handler.address) == handler.address
-      && (localAddress ?? handler.localAddress) == handler.localAddress
+    (kind == nil || kind == (handler.subscriptions.isEmpty ? .normal : .pubsub))
+      && (user == nil || user == handler.user) && handler.age >= ageMin
+      && (address == nil || address == handler.address)
+      && (localAddress == nil || localAddress == handler.localAddress)
   }
 }

@@ -4,19 +4,26 @@ import RESPKeyspace
 /// A `CLIENT` subcommand that needs access to the server's connections.
 enum ClientSubcommand {
   case info
-  /// Lists the clients with the given IDs, or all clients if `nil`.
-  case list([UInt64]?)
+  case list(ClientFilter)
   /// Closes the matching connections. The old form, `CLIENT KILL address`, replies with `OK` or an
   /// error instead of a count.
   case kill(ClientFilter, isOldForm: Bool)
   case unblock(UInt64, withError: Bool)
 }
 
-/// The criteria of `CLIENT KILL`. A connection must match every criterion that is set.
+/// The criteria of `CLIENT LIST` and `KILL`. A connection must match every criterion that is set.
 struct ClientFilter {
-  var id: UInt64?
+  /// The types of Redis. No connection is a master or a replica.
+  enum Kind: String {
+    case normal, pubsub, master, replica, slave
+  }
+
+  var ids: [UInt64]?
+  var kind: Kind?
+  var user: ClientState.User?
   var address: String?
   var localAddress: String?
+  var ageMin = Duration.zero
   var skipsCaller = true
 }
 
@@ -60,7 +67,8 @@ extension ClientState {
       guard arguments.consumeKeyword("ON") || arguments.consumeKeyword("OFF") else { throw .syntax }
     case "kill":
       let isOldForm = arguments.remaining == 1
-      return .serverRequest(.clients(.kill(try ClientFilter(&arguments), isOldForm: isOldForm)))
+      let filter = try ClientFilter(&arguments, hasAdmin: options.adminPassword != nil)
+      return .serverRequest(.clients(.kill(filter, isOldForm: isOldForm)))
     default:
       let id = try arguments.nextInteger()
       let withError = arguments.consumeKeyword("ERROR")
@@ -83,19 +91,12 @@ extension ClientState {
     }
   }
 
-  /// Parses the filter of `CLIENT LIST` into client IDs. Returns `nil` to select all clients.
   private static func parseListFilter(_ arguments: inout Arguments) throws(CommandError)
-    -> [UInt64]?
+    -> ClientFilter
   {
-    if arguments.isAtEnd { return nil }
-    if arguments.consumeOption("TYPE") {
-      let type = arguments.next()
-      guard arguments.isAtEnd else { throw .syntax }
-      if type.matchesKeyword("NORMAL") { return nil }
-      guard ["MASTER", "REPLICA", "SLAVE", "PUBSUB"].contains(where: type.matchesKeyword) else {
-        throw CommandError("ERR Unknown client type '\(String(decoding: type, as: UTF8.self))'")
-      }
-      return []
+    if arguments.isAtEnd { return ClientFilter() }
+    if arguments.remaining == 2, arguments.consumeKeyword("TYPE") {
+      return ClientFilter(kind: try ClientFilter.Kind(arguments.next()))
     }
     guard arguments.consumeOption("ID") else { throw .syntax }
     var ids: [UInt64] = []
@@ -105,12 +106,21 @@ extension ClientState {
       }
       ids.append(UInt64(id))
     }
-    return ids
+    return ClientFilter(ids: ids)
+  }
+}
+
+extension ClientFilter.Kind {
+  fileprivate init(_ name: [UInt8]) throws(CommandError) {
+    guard let kind = Self(rawValue: name.lowercasedString) else {
+      throw CommandError("ERR Unknown client type '\(String(decoding: name, as: UTF8.self))'")
+    }
+    self = kind
   }
 }
 
 extension ClientFilter {
-  fileprivate init(_ arguments: inout Arguments) throws(CommandError) {
+  fileprivate init(_ arguments: inout Arguments, hasAdmin: Bool) throws(CommandError) {
     func text(_ argument: [UInt8]) -> String { String(decoding: argument, as: UTF8.self) }
     if arguments.remaining == 1 {
       address = text(arguments.next())
@@ -122,7 +132,21 @@ extension ClientFilter {
         guard let number = Int64(decimal: arguments.next()), number > 0 else {
           throw CommandError("ERR client-id should be greater than 0")
         }
-        id = UInt64(number)
+        ids = [UInt64(number)]
+      } else if arguments.consumeOption("TYPE") {
+        kind = try Kind(arguments.next())
+      } else if arguments.consumeOption("USER") {
+        let name = text(arguments.next())
+        user = ClientState.User(rawValue: name)
+        guard user == .default || user == .admin && hasAdmin else {
+          throw CommandError("ERR No such user '\(name)'")
+        }
+      } else if arguments.consumeOption("MAXAGE") {
+        guard let seconds = Int64(decimal: arguments.next()) else {
+          throw CommandError("ERR maxage is not an integer or out of range")
+        }
+        guard seconds > 0 else { throw CommandError("ERR maxage should be greater than 0") }
+        ageMin = .seconds(seconds)
       } else if arguments.consumeOption("ADDR") {
         address = text(arguments.next())
       } else if arguments.consumeOption("LADDR") {

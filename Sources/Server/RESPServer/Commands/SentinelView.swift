@@ -17,12 +17,13 @@ struct SentinelView: Sendable {
   let readiness: Readiness
   /// A leader that has closed its connection. It has probably crashed, and some clients never
   /// ask again while they cannot connect to their master.
-  var disconnectedLeader: NodeID?
+  let disconnectedLeader: NodeID?
 
-  /// The node that clients should use, or `nil` unless this node is ready and knows a leader. If
-  /// the leader advertises no client address, this node takes its role.
+  /// The node that clients should use, or `nil` unless this node is ready and knows a leader that
+  /// stays a member. If the leader advertises no client address, this node takes its role.
   var master: NodeID? {
-    guard readiness.isReady, let status, let leader = status.leader, leader != disconnectedLeader
+    guard readiness.isReady, let status, let leader = status.leader, leader != disconnectedLeader,
+      status.members.contains(where: { $0.id == leader })
     else {
       return nil
     }

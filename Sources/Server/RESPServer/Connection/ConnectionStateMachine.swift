@@ -2,7 +2,7 @@ import LogFormat
 import NIOCore
 import RESPCodec
 import RESPKeyspace
-import RaftTransport
+import RaftLog
 
 /// The protocol logic of one client connection, without I/O.
 ///
@@ -99,6 +99,9 @@ struct ConnectionStateMachine: ~Copyable {
 
   /// The amount of unparsed input at which reading pauses.
   private static let unparsedBytesMax = 1 << 20
+  /// The same while a read blocks. A consumer's disconnect shows only at the end of its input, and
+  /// until then it would be given records.
+  private static let blockedBytesMax = 16 << 20
   // Requests from unauthenticated clients have much lower limits.
   private static let unauthenticatedBytesMax = 16 << 10
   private static let unauthenticatedArgumentsMax = 10
@@ -146,13 +149,14 @@ struct ConnectionStateMachine: ~Copyable {
   var isClosed: Bool { if case .closed = state { true } else { false } }
 
   /// Returns whether to read more input, given whether the channel can accept more replies.
-  func shouldRead(isWritable: Bool) -> Bool {
+  func shouldRead(isWritable: Bool, isBlocked: Bool) -> Bool {
     switch state {
     // Read and discard input until the client closes its side.
     case .closed: true
     // Exceed `unparsedBytesMax` only if the parser needs more input to complete a request.
     case .idle: isWritable && (needsInput || inbox.unparsedBytes < Self.unparsedBytesMax)
-    case .inFlight: isWritable && inbox.unparsedBytes < Self.unparsedBytesMax
+    case .inFlight:
+      isWritable && inbox.unparsedBytes < (isBlocked ? Self.blockedBytesMax : Self.unparsedBytesMax)
     }
   }
 

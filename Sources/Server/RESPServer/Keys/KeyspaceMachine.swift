@@ -17,8 +17,8 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     package var replies: [PendingReply]
   }
 
-  /// A release that adds a command or changes the effect of one must raise this version. Until it
-  /// is active, the server must reject that command or keep its old effect.
+  /// A release that adds a command or changes the effect of one must raise this version. A new
+  /// command states it in `Command.requiredVersion`, and an old one keeps its effect until then.
   package static let supportedVersion = 1
 
   /// Every current and future type of server entry starts with this prefix, a letter and a colon.
@@ -36,6 +36,11 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     blockedReaders = BlockedReaders(sliceBytes: wakeSliceBytes)
     keyspace = Keyspace(replyBytesMax: replyBytesMax, extentBytes: extentBytes)
     self.usage = usage
+  }
+
+  package static func requiredVersion(for payload: Bytes) -> Int {
+    let commands = (try? CommittedTransaction(decoding: payload.span))?.commands
+    return commands?.lazy.map(\.requiredVersion).max() ?? 1
   }
 
   /// The oldest entry that may hold a live stream record.
@@ -112,10 +117,8 @@ extension ReplicatedStateMachine<KeyspaceMachine> {
   func readWhenAvailable(_ body: @escaping @Sendable (KeyspaceMachine) -> Void) {
     readImmediately { [self] result in
       if case .success(let machine) = result { return body(machine) }
-      let host = runtime.host
-      host.execute { [self] in
-        guard outcome == nil else { return }
-        host.execute(at: host.now + .milliseconds(100)) { [self] in readWhenAvailable(body) }
+      runtime.host.execute { [self] in
+        if !runtime.isStopped { runtime.retryLater { [self] in readWhenAvailable(body) } }
       }
     }
   }

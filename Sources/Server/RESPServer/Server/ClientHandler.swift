@@ -19,19 +19,12 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   typealias OutboundIn = ByteBuffer
   typealias OutboundOut = ByteBuffer
 
-  /// The blocking command that the client is waiting on.
-  private enum BlockedState {
-    case none
-    case poll(StreamPoll)
-    /// `WAIT`, with the task that polls the replication progress.
-    case replication(Task<Void, Never>)
-  }
-
   let id: UInt64
   private let service: ClientService
   private var context: ChannelHandlerContext?
   private var connection: ConnectionStateMachine
-  private var blockedState = BlockedState.none
+  /// The command with which the client waits or polls for records.
+  private var poll: StreamPoll?
   private var isProcessing = false
   /// Whether any input has arrived, which shows that a TLS handshake has finished.
   private var hasInput = false
@@ -46,15 +39,17 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// The size of the channel's write buffer when it was last sampled.
   private var sampledWriteBufferBytes = 0
   private var bytesWrittenSinceSample = 0
-  private var isSampleScheduled = false
+  private var sampleTimer: ClientTimers.Timer?
   /// The bytes currently charged to this client in the shared memory budget.
   private(set) var chargedBytes = 0
-  /// Disconnects the client if the channel is unwritable and its write buffer stops shrinking.
-  private var writeStallTimer: Scheduled<Void>?
-  /// Disconnects a client that reads its replies too slowly. The timer runs while a closing
-  /// connection flushes its final replies. It also runs while replies wait to be evaluated
-  /// (`Remainder.replies`), because those replies can keep a copy of the keyspace in memory.
-  private var drainTimer: Scheduled<Void>?
+  /// Runs while the connection waits for the client to read; see `checkWriteProgress`.
+  private var writeStallTimer: ClientTimers.Timer?
+  /// Disconnects a client whose replies wait too long to be evaluated (`Remainder.replies`), even
+  /// if it reads, because those replies can keep a copy of the keyspace in memory.
+  private var remainderTimer: ClientTimers.Timer?
+  private var lingerTimer: ClientTimers.Timer?
+  /// Whether the connection is about to close, so that no command may block.
+  private var isDraining = false
   /// The log index of this client's latest write, for `WAIT`.
   private var lastWriteIndex: LogIndex = 0
   /// The part of `chargedBytes` that is reserved for the part of a reply that is being loaded.
@@ -81,10 +76,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     let high = min(options.memoryBytesMax / 4, 64 << 20)
     return .init(low: high / 4, high: high)
   }
-  /// The timeout of `writeStallTimer` and `drainTimer`.
-  private static let slowClientTimeout = TimeAmount.seconds(60)
+  /// The timeout of `writeStallTimer` and `remainderTimer`.
+  private static let slowClientTimeout = Duration.seconds(60)
   /// How long to wait for the client to close the connection after the server half-closes it.
-  private static let lingerTimeout = TimeAmount.seconds(2)
+  private static let lingerTimeout = Duration.seconds(2)
   /// How long a connection is safe from an outage that begins just after it was opened, so that a
   /// tool has time to send its request.
   private static let evictionAgeMin = Duration.seconds(1)
@@ -124,9 +119,11 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   private func abandonRequests() {
-    clearBlockedState()
-    writeStallTimer?.cancel()
-    drainTimer?.cancel()
+    poll.take()?.cancel()
+    service.timers.cancel(&writeStallTimer)
+    service.timers.cancel(&remainderTimer)
+    service.timers.cancel(&lingerTimer)
+    service.timers.cancel(&sampleTimer)
     connection.channelClosed()
     pin.take()?.release()
     pausedReply = nil
@@ -135,13 +132,14 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   func channelRead(context: ChannelHandlerContext, data: NIOAny) {
-    if !exchange(&hasInput, with: true) {
-      try? context.pipeline.syncOperations.handler(type: ReadPacer.self)
-        .promote(context.channel, to: .clients)
-    }
+    if !exchange(&hasInput, with: true) { pacer?.promote(context.channel, to: .clients) }
     let bytes = unwrapInboundIn(data)
     service.clients.traffic.inputBytes += bytes.readableBytes
     connection.receive(bytes)
+  }
+
+  private var pacer: ReadPacer? {
+    try? context?.pipeline.syncOperations.handler(type: ReadPacer.self)
   }
 
   func channelReadComplete(context: ChannelHandlerContext) {
@@ -156,25 +154,32 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     }
     // The client will send no more requests, but may still be reading replies.
     isInputClosed = true
-    if connection.isClosed { flushAndClose(context, mode: .all) } else { drainAndClose() }
+    guard !connection.isClosed else { return flushAndClose(context, mode: .all) }
+    connection.drainAndClose()
+    stopWaiting()
+    process()
   }
 
   func channelWritabilityChanged(context: ChannelHandlerContext) {
-    writeStallTimer?.cancel()
-    writeStallTimer = nil
     isWritable = context.channel.isWritable
-    if isWritable { process() } else { checkWriteProgress(previousBytes: .max) }
+    guard !connection.isClosed else { return }
+    guard isWritable else { return checkWriteProgress(previousBytes: .max) }
+    if pausedReply == nil { service.timers.cancel(&writeStallTimer) }
+    process()
   }
 
-  /// Schedules another check if the write buffer has shrunk below `previousBytes`. Otherwise
-  /// disconnects the client.
+  /// Schedules another check if fewer than `previousBytes` wait for the client. Otherwise
+  /// disconnects it. A client that keeps reading can therefore take any time.
   private func checkWriteProgress(previousBytes: Int) {
-    let currentBytes = writeBufferBytes
+    let currentBytes = undeliveredBytes
     guard currentBytes < previousBytes else { return disconnect("client is not reading replies") }
-    writeStallTimer?.cancel()
-    writeStallTimer = context?.eventLoop.scheduleTask(in: Self.slowClientTimeout) { [self] in
+    service.timers.set(&writeStallTimer, in: Self.slowClientTimeout) { [self] in
       checkWriteProgress(previousBytes: currentBytes)
     }
+  }
+
+  private var undeliveredBytes: Int {
+    writeBufferBytes + (context.map { SocketCounters(of: $0.channel).undeliveredBytes } ?? 0)
   }
 
   private var writeBufferBytes: Int {
@@ -187,11 +192,17 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   func read(context: ChannelHandlerContext) {
-    if connection.shouldRead(isWritable: isWritable) {
-      context.read()
-    } else {
-      isReadPending = true
-    }
+    isReadPending = true
+    resumeReading()
+  }
+
+  /// Performs the postponed read, unless backpressure still applies.
+  func resumeReading() {
+    guard isReadPending,
+      connection.shouldRead(isWritable: isWritable, isBlocked: isBlockedOnStreams)
+    else { return }
+    isReadPending = false
+    context?.read()
   }
 
   // MARK: Request processing
@@ -220,10 +231,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     isProcessing = false
     if pin != nil, !connection.hasUnsentReplies { pin.take()?.release() }
     updateMemoryUsage()
-    if isReadPending, connection.shouldRead(isWritable: isWritable) {
-      isReadPending = false
-      context?.read()
-    }
+    resumeReading()
   }
 
   /// Executes one action. Returns `false` if processing must stop for now.
@@ -237,9 +245,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       ClientOperation(.evaluateReplies(pending), for: self, ticket, nil, service).start()
     case .poll(let request, let ticket):
       let poll = StreamPoll(request, ticket, for: self, service)
-      blockedState = .poll(poll)
+      self.poll = poll
       poll.start()
-      if connection.isClosing { stopWaiting() }
+      if mustNotBlock { stopWaiting() }
     case .watch(let ticket): ClientOperation(.watch, for: self, ticket, nil, service).start()
     case .loadPart(let reply): loadPartIfWanted(of: reply)
     case .serverRequest(let request, let ticket): startServerRequest(request, ticket)
@@ -272,9 +280,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   /// Delivers the result of an operation. Ignores the result if `ticket` is no longer in flight.
   func finish(_ ticket: ConnectionStateMachine.Ticket, _ output: ClientOperation.Output) {
-    if case .poll(let poll) = blockedState, isWaiting(for: ticket), poll.retries(after: output) {
-      return
-    }
+    if let poll, isWaiting(for: ticket), poll.retries(after: output) { return }
     guard connection.finish(ticket.number, output.replies, remainder: output.remainder) else {
       _ = service.clients.charge(-output.reservedBytes, clientTotal: 0)
       return
@@ -282,17 +288,16 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     chargedBytes += output.reservedBytes
     if output.index > 0 { lastWriteIndex = output.index }
     if let version = output.watchVersion { connection.confirmWatch(at: version) }
-    // This runs before the node learns of any later entry, so the records are still in the log.
+    // `ClientService.deliver` has kept the records in the log until now.
     if output.pinIndex < .max {
       exchange(&pin, with: service.log.runtime.pinEntries(from: output.pinIndex))?.release()
     }
-    // Cancel the drain timer, because the client has made progress: the operation that just
+    // Cancel the timer, because the client has made progress: the operation that just
     // finished could not have started unless the channel had room for more replies.
-    drainTimer?.cancel()
-    drainTimer = nil
+    service.timers.cancel(&remainderTimer)
     if case .replies? = output.remainder {
-      drainTimer = context?.eventLoop.scheduleTask(in: Self.slowClientTimeout) { [self] in
-        disconnect("client is not reading replies")
+      service.timers.set(&remainderTimer, in: Self.slowClientTimeout) { [self] in
+        disconnect("client reads the replies of a long pipeline too slowly")
       }
     }
     resumeProcessing()
@@ -303,8 +308,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   private func resumeProcessing() {
-    clearBlockedState()
-    if eviction != nil { connection.drainAndClose() }
+    poll.take()?.cancel()
+    if eviction != nil { closeAfterArrivedInput() }
     process()
   }
 
@@ -322,36 +327,34 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     else { return loadPart(of: reply) }
     pausedReply = reply
     checkWriteProgress(previousBytes: .max)
-    context.writeAndFlush(wrapOutboundOut(ByteBuffer())).whenComplete { [self] _ in resumeReply() }
+    context.writeAndFlush(wrapOutboundOut(ByteBuffer())).whenComplete { [self] _ in
+      service.turns.run(in: .clients) { [self] in if pausedReply === reply { resumeReply() } }
+    }
   }
 
   private func resumeReply() {
     guard let reply = pausedReply.take() else { return }
-    if isWritable { writeStallTimer.take()?.cancel() }
+    if isWritable { service.timers.cancel(&writeStallTimer) }
     loadPart(of: reply)
   }
 
   /// Reserves the memory for the next part and loads it. Many clients can be woken by the same large
   /// record, so they take turns instead of exceeding the budget.
   private func loadPart(of reply: StreamedReply, waitingSince start: Duration? = nil) {
-    guard let context, !connection.isClosed else { return }
+    guard !connection.isClosed else { return }
     let bytes = reply.preparePart()
     guard service.clients.charge(bytes, clientTotal: chargedBytes + bytes) else {
       _ = service.clients.charge(-bytes, clientTotal: 0)
       let start = start ?? service.host.now
-      guard service.host.now < start + Duration(Self.slowClientTimeout) else {
+      guard service.host.now < start + Self.slowClientTimeout, !service.log.runtime.isStopped else {
         return disconnect("other clients' unread replies leave no memory for this reply")
       }
-      context.eventLoop.scheduleTask(in: .milliseconds(20)) { [self] in
-        service.turns.enqueue(in: .clients) { [self] in loadPart(of: reply, waitingSince: start) }
-      }
-      return
+      return service.log.runtime.retryLater { [self] in loadPart(of: reply, waitingSince: start) }
     }
     (chargedBytes, reservedPartBytes) = (chargedBytes + bytes, bytes)
-    reply.loadPart(using: service.keyspaceServices.loader) { [self] bodies in
-      // One disk read can complete the loads of all clients.
-      if service.turns.runNow({ addPart(of: reply, bodies) }) { return }
-      service.turns.enqueue(in: .clients) { [self] in addPart(of: reply, bodies) }
+    let loader = service.keyspaceServices.loader
+    reply.loadPart(using: loader, isWanted: { [self] in !connection.isClosed }) { [self] bodies in
+      service.turns.run(in: .clients) { [self] in addPart(of: reply, bodies) }
     }
   }
 
@@ -374,58 +377,52 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   private func startServerRequest(_ request: ServerRequest, _ ticket: ConnectionStateMachine.Ticket)
   {
-    if case .sentinel(let command) = request {
-      return service.sentinel.execute(command, from: self, since: service.host.now) { [self] in
-        finish(ticket, $0)
-      }
+    switch request {
+    case .sentinel(let command):
+      service.sentinel.execute(command, from: self, ticket, since: service.host.now)
+    case .clients(let subcommand): service.execute(subcommand, from: self, ticket)
+    case .waitForReplicas(let count, let timeout):
+      let deadline = timeout == 0 ? nil : service.host.now + .milliseconds(timeout)
+      waitForReplicas(atLeast: count, until: deadline, ticket)
+    case .info, .raft: finishInTask(ticket, service.prepare(request))
     }
-    if case .clients(let subcommand) = request {
-      return service.execute(subcommand, from: self, ticket)
-    }
-    let task = finishInTask(ticket, service.prepare(request, lastWriteIndex: lastWriteIndex))
-    // `WAIT` can block indefinitely, so keep its task in order to cancel it when the connection
-    // closes. Other server requests are not canceled and run to completion.
-    guard case .waitForReplicas = request else { return }
-    blockedState = .replication(task)
-    if connection.isClosing { stopWaiting() }
   }
 
-  /// Makes the blocking command reply with what is available now. A closing connection must not
-  /// wait, because the client may be gone.
-  private func stopWaiting() {
-    switch blockedState {
-    case .none: break
-    case .replication(let task): task.cancel()
-    case .poll(let poll): poll.end(with: closingReply)
+  /// Implements `WAIT`.
+  private func waitForReplicas(
+    atLeast count: Int64, until deadline: Duration?, _ ticket: ConnectionStateMachine.Ticket
+  ) {
+    let replicas = service.replicas(of: lastWriteIndex)
+    guard replicas.count < count, replicas.mayGrow, !mustNotBlock, eviction == nil,
+      deadline.map({ service.host.now < $0 }) ?? true
+    else { return finish(ticket, .integer(replicas.count)) }
+    service.log.runtime.retryLater { [self] in
+      waitForReplicas(atLeast: count, until: deadline, ticket)
     }
   }
+
+  /// A closing connection must not wait, because the client may be gone.
+  private var mustNotBlock: Bool { isDraining || connection.isClosing }
+
+  /// Makes a blocked read reply with what is available now.
+  private func stopWaiting() { poll?.end(with: closingReply) }
 
   /// Computes and encodes a reply off the event loop.
-  @discardableResult
   func finishInTask(
     _ ticket: ConnectionStateMachine.Ticket, _ makeReply: @escaping @Sendable () async -> Reply
-  ) -> Task<Void, Never> {
+  ) {
     Task {
       let reply = OutboundReply(await makeReply(), ticket.version)
-      service.host.execute { [self] in finish(ticket, ClientOperation.Output(replies: [reply])) }
+      service.deliver { [self] in finish(ticket, ClientOperation.Output(replies: [reply])) }
     }
-  }
-
-  private func clearBlockedState() {
-    switch blockedState {
-    case .none: return
-    case .replication(let task): task.cancel()
-    case .poll(let poll): poll.cancel()
-    }
-    blockedState = .none
   }
 
   // MARK: CLIENT and INFO support
 
   /// Whether the client waits for records, and so will get those that are added from now on.
-  var isBlockedOnStreams: Bool {
-    if case .poll(let poll) = blockedState { poll.blockedSince != nil } else { false }
-  }
+  var isBlockedOnStreams: Bool { poll?.blockedSince != nil }
+  var user: ClientState.User { connection.client.user ?? .default }
+  var age: Duration { service.host.now - connectedAt }
   /// The number of requests processed on this connection.
   var requestCount: UInt64 { connection.requestCount }
 
@@ -433,7 +430,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   ///
   /// - Returns: `false` if the client was not blocked on streams.
   func unblock(withError: Bool) -> Bool {
-    guard case .poll(let poll) = blockedState, poll.isBlocking else { return false }
+    guard let poll, poll.isBlocking else { return false }
     let error = Reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
     poll.end(with: withError ? error : .nullArray)
     return true
@@ -454,12 +451,12 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       isBlockedOnStreams
       ? "b"
       : connection.client.transaction != nil
-        ? "x" : connection.client.readsLocally ? "r" : "N"
+        ? "x" : connection.client.readsLocally ? "r" : subscriptions.isEmpty ? "N" : "P"
     return "id=\(id) addr=\(address) laddr=\(localAddress) name=\(text(connection.client.name)) "
-      + "age=\((now - connectedAt).components.seconds) "
+      + "age=\(age.components.seconds) "
       + "idle=\((now - lastReadAt).components.seconds) flags=\(flags) db=0 "
       + "multi=\(connection.client.transaction?.count ?? -1) qbuf=\(connection.unparsedBytes) "
-      + "tot-mem=\(chargedBytes) user=\((connection.client.user ?? .default).rawValue) "
+      + "tot-mem=\(chargedBytes) user=\(user.rawValue) "
       + "resp=\(connection.client.version.rawValue) "
       + "lib-name=\(text(connection.client.library.name)) "
       + "lib-ver=\(text(connection.client.library.version))"
@@ -489,10 +486,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// Evicts a connection that predates the outage. A later one may be an operator's, so it stays
   /// until one of its key commands fails. A blocked read fails, because it would miss new records.
   func handle(_ outage: Outage) {
-    if connectedAt < outage.start, connectedAt + Self.evictionAgeMin <= service.host.now {
+    if connectedAt < outage.start, age >= Self.evictionAgeMin {
       evict(in: outage)
     }
-    guard case .poll(let poll) = blockedState, let since = poll.blockedSince,
+    guard let poll, let since = poll.blockedSince,
       eviction != nil || since <= outage.cutoff
     else { return }
     evict(in: outage)
@@ -504,24 +501,28 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   func evict(in outage: Outage) {
     guard eviction == nil, !connection.client.readsLocally else { return }
     eviction = outage
-    if case .replication(let task) = blockedState { task.cancel() }
     // Keep reading during an operation, so that the requests that arrive meanwhile get errors too.
-    if !connection.isBusy { drainAndClose() }
+    if !connection.isBusy { closeAfterArrivedInput() }
   }
 
   // MARK: Closing
 
-  /// Processes the requests already received, then closes the connection.
-  func drainAndClose() {
-    connection.drainAndClose()
+  /// Closes the connection after the replies to all requests that have reached this host, even if
+  /// they have not been read yet.
+  private func closeAfterArrivedInput() {
+    guard let context, !exchange(&isDraining, with: true) else { return }
     stopWaiting()
-    process()
+    func close() {
+      connection.drainAndClose()
+      process()
+    }
+    if let pacer { pacer.afterArrivedInput(of: context.channel, close) } else { close() }
   }
 
-  /// Like `drainAndClose`, but a blocked read fails, because a null reply would look like a timeout.
+  /// Closes the connection. A blocked read fails, because a null reply would look like a timeout.
   func shutDown() {
     closingReply = .error("CLUSTERDOWN the node is shutting down; resume on another node")
-    drainAndClose()
+    closeAfterArrivedInput()
   }
 
   /// Discards unprocessed requests and closes the connection after sending the pending replies.
@@ -530,22 +531,23 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// Closes the connection once the channel has flushed its write buffer.
   private func closeGracefully() {
     guard let context else { return }
-    drainTimer?.cancel()
-    drainTimer = context.eventLoop.scheduleTask(in: Self.slowClientTimeout) { [self] in
-      disconnect("client is not reading its final replies")
-    }
+    checkWriteProgress(previousBytes: .max)
     // Half-close if the client may still be sending. A full close with unread input resets the
     // connection, which discards undelivered replies.
     flushAndClose(context, mode: isInputClosed ? .all : .output)
   }
 
   private func flushAndClose(_ context: ChannelHandlerContext, mode: CloseMode) {
-    let loop = context.eventLoop.assumeIsolated()
     context.writeAndFlush(wrapOutboundOut(ByteBuffer())).assumeIsolated().whenComplete { _ in
       context.close(mode: mode, promise: nil)
-      if mode == .output {
-        loop.scheduleTask(in: Self.lingerTimeout) { context.close(promise: nil) }
-      }
+      if mode == .output, context.channel.isActive { self.linger() }
+    }
+  }
+
+  /// Closes a half-closed connection, but only once the kernel has delivered the replies.
+  private func linger() {
+    service.timers.set(&lingerTimer, in: Self.lingerTimeout) { [self] in
+      if undeliveredBytes > 0 { linger() } else { disconnect() }
     }
   }
 
@@ -570,9 +572,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       (sampledWriteBufferBytes, bytesWrittenSinceSample) = (writeBufferBytes, 0)
     }
     // No event reports that the write buffer has drained, and an idle client must not stay charged.
-    if sampledWriteBufferBytes > 0, !exchange(&isSampleScheduled, with: true) {
-      context?.eventLoop.scheduleTask(in: .milliseconds(50)) { [self] in
-        isSampleScheduled = false
+    if sampledWriteBufferBytes > 0, sampleTimer == nil {
+      service.timers.set(&sampleTimer, in: .milliseconds(50)) { [self] in
+        sampleTimer = nil
         updateMemoryUsage()
       }
     }

@@ -103,8 +103,6 @@ final class ClientOperation: @unchecked Sendable {
     case failure(ReplicatedLogError)
   }
 
-  /// The delay before a failed attempt is retried. `WAIT` polls at the same interval.
-  static let retryInterval = Duration.milliseconds(10)
   /// The number of small deletions that a node accepts without a margin for them. Another process
   /// can fill the disk at once, and the first deletions after that should not fail.
   private static let exemptDeletionsMax = 16
@@ -326,7 +324,12 @@ final class ClientOperation: @unchecked Sendable {
 
   private func finishAttempt(with result: consuming AttemptResult) {
     self.attemptResult = result
-    service.host.execute { [self] in handleAttemptResult() }
+    let index: LogIndex =
+      switch attemptResult {
+      case .success(let output), .checked(_, let output?): output.pinIndex
+      default: .max
+      }
+    service.deliver(pinning: index) { [self] in handleAttemptResult() }
   }
 
   private func handleAttemptResult() {
@@ -375,11 +378,12 @@ final class ClientOperation: @unchecked Sendable {
 
   private var hasTimedOut: Bool { service.host.now >= startedAt + service.options.leaderTimeout }
 
-  /// Returns whether to retry after `error`. Only `notLeader` and `storage` qualify, which both
-  /// mean that the attempt had no effect, and only while the node is running as a member.
+  /// Returns whether to retry after `error`. Only errors that mean that the attempt had no effect
+  /// qualify, and only while the node is running as a member. A version may be inactive merely
+  /// because this node lags.
   private func shouldRetry(after error: ReplicatedLogError) -> Bool {
-    guard [.notLeader, .storage].contains(error.code), service.log.outcome == nil,
-      !error.isFromRemovedNode
+    guard [.notLeader, .storage, .inactiveVersion].contains(error.code),
+      service.log.outcome == nil, !error.isFromRemovedNode
     else { return false }
     guard error.code == .storage, case .write(let entry, _) = work else { return !hasTimedOut }
     let now = service.host.now
@@ -399,9 +403,7 @@ final class ClientOperation: @unchecked Sendable {
     return wait.proposesDeletions
   }
 
-  private func retryLater() {
-    service.host.execute(at: service.host.now + Self.retryInterval) { [self] in retry() }
-  }
+  private func retryLater() { service.log.runtime.retryLater(retry) }
 
   private func retry() {
     guard client.isWaiting(for: ticket) else { return releaseAdmission() }

@@ -1,6 +1,5 @@
 import NIOCore
 import RaftLog
-import RaftTransport
 import Synchronization
 
 /// Tracks the open connections and enforces their shared memory budget.

@@ -5,13 +5,11 @@ import RESPCodec
 import RESPKeyspace
 import Raft
 package import RaftLog
-package import RaftTransport
 
 /// The state and operations shared by all Redis connections of a node.
 ///
 /// The service is independent of the transport. The owner of a channel installs a handler from
-/// `makeHandler()`. Channels must run on the node's event loop, and each handler schedules its
-/// timeouts through its channel.
+/// `makeHandler()`. Channels must run on the node's event loop.
 ///
 /// A write is acknowledged only after it is durable on a majority. If the outcome of a write is
 /// unknown, the client receives `UNKNOWNOUTCOME` and the server does not retry it.
@@ -24,7 +22,7 @@ package final class ClientService: Sendable {
   let clients: ClientRegistry
   let sentinel: SentinelService
   let admission: WriteAdmission
-  let blockTimeouts: BlockTimeouts
+  let timers: ClientTimers
   let slowReads: SlowReadQueue
   let keyspaceServices: KeyspaceServices
   let encoder = ReplyEncoder()
@@ -33,21 +31,20 @@ package final class ClientService: Sendable {
   private let runID = String((0..<40).map { _ in "0123456789abcdef".randomElement()! })
 
   /// Creates the service. Unless `services` is given, it also starts the node's `KeyspaceServices`.
-  /// Pass the host's `turns` if it has other ports.
   package init(
     _ log: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost, _ options: ServerOptions,
-    logger: Logger, services: KeyspaceServices? = nil, turns: TurnScheduler? = nil
+    logger: Logger, services: KeyspaceServices? = nil
   ) {
-    self.turns = turns ?? TurnScheduler(on: host)
+    turns = host.turns
     keyspaceServices = services ?? KeyspaceServices(log, on: host)
     var options = options
     options.maxmemory = log.configuration.options.stateBytesMax
     (self.log, self.host, self.options, self.logger) = (log, host, options, logger)
     startedAt = host.now
-    clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax, self.turns)
+    clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax, turns)
     sentinel = SentinelService(log, on: host, options, clients)
-    admission = WriteAdmission(log, self.turns, logger: logger)
-    blockTimeouts = BlockTimeouts(log, self.turns)
+    admission = WriteAdmission(log, turns, logger: logger)
+    timers = ClientTimers(log, on: host)
     slowReads = SlowReadQueue(log)
     host.execute(watchForOutage)
   }
@@ -56,6 +53,22 @@ package final class ClientService: Sendable {
   package func makeHandler() -> any ChannelHandler { ClientHandler(clients.nextID(), self) }
 
   var isOverClientLimit: Bool { clients.count > options.clientsMax }
+
+  /// Passes a result from any thread to a turn, in submission order. One event can complete the
+  /// requests of all clients.
+  ///
+  /// The entries from `index` onward stay in the log until `work` has run, because the loop pins
+  /// them before it learns of any later entry.
+  func deliver(pinning index: LogIndex = .max, _ work: @escaping @Sendable () -> Void) {
+    host.execute { [self] in
+      guard index < .max else { return turns.run(in: .clients, work) }
+      let pin = log.runtime.pinEntries(from: index)
+      turns.run(in: .clients) {
+        work()
+        pin.release()
+      }
+    }
+  }
 
   /// Checks periodically whether the node is in an outage, and if so, tells each connection.
   private func watchForOutage() {
@@ -69,7 +82,7 @@ package final class ClientService: Sendable {
   // MARK: Server requests
 
   /// Returns the work of a request that runs in a task. Call this on the event loop.
-  func prepare(_ request: ServerRequest, lastWriteIndex: LogIndex) -> @Sendable () async -> Reply {
+  func prepare(_ request: ServerRequest) -> @Sendable () async -> Reply {
     // The task will ask the event loop for the node's status.
     turns.charge(.microseconds(100))
     switch request {
@@ -78,12 +91,8 @@ package final class ClientService: Sendable {
     case .info(let sections):
       let statistics = ServerReport.Clients(clients, at: host.now)
       return { [self] in await .text(report(statistics).formatSections(sections)) }
-    case .waitForReplicas(let count, let timeout):
-      return { [self] in
-        await .integer(
-          waitForReplicas(of: lastWriteIndex, atLeast: count, timeoutMilliseconds: timeout))
-      }
-    case .clients, .sentinel: preconditionFailure("the request must run on the event loop")
+    case .clients, .sentinel, .waitForReplicas:
+      preconditionFailure("the request must run on the event loop")
     }
   }
 
@@ -101,32 +110,16 @@ package final class ClientService: Sendable {
     return report
   }
 
-  /// Implements `WAIT` by polling until `count` nodes other than the leader have the entry at
-  /// `index`, or until the timeout expires. Returns the number of such nodes.
+  /// Returns the number of nodes other than the leader that have the entry at `index`, and whether
+  /// it is worth waiting for more.
   ///
   /// The result is at least the size of a majority minus one, because an acknowledged write is on a
   /// majority of the voters. A node that is not the leader does not track replication progress, so
-  /// it returns that minimum immediately. If the node's status is unavailable, the result is 0.
-  private func waitForReplicas(of index: LogIndex, atLeast count: Int64, timeoutMilliseconds: Int64)
-    async -> Int64
-  {
-    let deadline = timeoutMilliseconds == 0 ? nil : host.now + .milliseconds(timeoutMilliseconds)
-    // Back off, because thousands of clients may wait for a replica that is down.
-    var interval = ClientOperation.retryInterval
-    while true {
-      // A canceled task must still count the replicas, and `log.status()` would throw.
-      let status = await withCheckedContinuation { continuation in
-        log.runtime.withStatus { continuation.resume(returning: $0) }
-      }
-      guard let status else { return 0 }
-      let voters = status.configuration.configuration.members.count(where: \.suffrage.votes)
-      let replicas = max(voters / 2, status.peers.count { $0.match >= index })
-      let hasTimedOut = deadline.map { host.now >= $0 } ?? false
-      if replicas >= count || status.role != .leader || hasTimedOut || Task.isCancelled {
-        return Int64(replicas)
-      }
-      try? await Task.sleep(for: min(interval, deadline.map { $0 - host.now } ?? interval))
-      interval = min(interval * 5 / 4, .seconds(1))
-    }
+  /// it returns that minimum. If the node's status is unavailable, the result is 0.
+  func replicas(of index: LogIndex) -> (count: Int64, mayGrow: Bool) {
+    guard let status = log.runtime.currentStatus else { return (0, false) }
+    let voters = status.members.count(where: \.suffrage.votes)
+    let count = max(voters / 2, status.peers.count { $0.match >= index })
+    return (Int64(count), status.role == .leader)
   }
 }

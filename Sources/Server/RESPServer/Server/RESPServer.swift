@@ -45,8 +45,7 @@ package final class RESPServer: Service, @unchecked Sendable {
     logger: Logger, services: KeyspaceServices? = nil
   ) {
     self.host = host
-    service = ClientService(
-      log, on: host, options, logger: logger, services: services, turns: host.turns)
+    service = ClientService(log, on: host, options, logger: logger, services: services)
   }
 
   /// Starts listening, once the address is available. Clients can connect before the node has

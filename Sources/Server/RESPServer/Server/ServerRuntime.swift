@@ -6,14 +6,17 @@ import RaftLog
 ///
 /// `NodeHandle` documents the members, most of which must be used on the event loop.
 protocol ServerRuntime: Sendable {
-  // For failing and draining clients.
+  // For retrying requests, and failing and draining clients.
+  var isStopped: Bool { get }
+  func retryLater(_ attempt: @escaping () -> Void)
   var outage: Outage? { get }
   func explain(_ error: ReplicatedLogError) -> ReplicatedLogError
   func resign(then completion: @escaping @Sendable () -> Void)
 
   // For `WAIT` and Sentinel.
   var disconnectedLeader: NodeID? { get }
-  func withStatus(_ body: @escaping @Sendable (Status?) -> Void)
+  var currentStatus: Status? { get }
+  var currentReadiness: Readiness? { get }
 
   // For expiry, log cleaning and writes to a full disk.
   var leaderTerm: Term? { get }

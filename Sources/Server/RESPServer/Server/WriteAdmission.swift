@@ -2,7 +2,6 @@ import DequeModule
 import Logging
 import RESPKeyspace
 import RaftLog
-import RaftTransport
 
 /// Enforces `maxmemory` by deciding which writes this node proposes.
 ///

@@ -20,6 +20,7 @@ final class RecordLoader: @unchecked Sendable {
     /// The positions of the bodies that are still missing, in log order.
     var missing: ArraySlice<Int>
     let completion: Completion
+    var isWanted = { true }
 
     init(_ locations: [RecordLocation], _ imported: [Bytes], _ completion: @escaping Completion) {
       (self.locations, self.completion) = (locations, completion)
@@ -50,15 +51,18 @@ final class RecordLoader: @unchecked Sendable {
   /// Calls `completion` with one body per location, before returning if all are cached.
   ///
   /// Every byte has passed its entry's checksum. The load waits for a corrupt entry to be repaired
-  /// from a peer, and fails if that does not happen.
+  /// from a peer, and fails if that does not happen. It ends without `completion` if it has to wait
+  /// and is no longer wanted.
   func load(
-    _ locations: [RecordLocation], importedBodies: [Bytes], _ completion: @escaping Completion
+    _ locations: [RecordLocation], importedBodies: [Bytes],
+    isWanted: @escaping () -> Bool = { true }, _ completion: @escaping Completion
   ) {
     let load = Load(locations, importedBodies, completion)
     let original = (load.bodies, load.missing)
     guard !advance(load) else { return }
     // A waiting load must not keep pages in memory after the cache has evicted them.
     (load.bodies, load.missing) = original
+    load.isWanted = isWanted
     queue.append(load)
     startReads()
   }
@@ -93,10 +97,17 @@ final class RecordLoader: @unchecked Sendable {
   private func startReads() {
     // A completion can start another load.
     guard !exchange(&isStarting, with: true) else { return }
-    defer { isStarting = false }
+    runtime.host.turns.run(in: .clients) { [self] in continueStarting() }
+  }
+
+  /// This can take many turns, because one page can complete the loads of all clients.
+  private func continueStarting() {
+    let turns = runtime.host.turns
     while readCount < Self.readsMax, let load = queue.popFirst() {
-      if !advance(load) { read(for: load) }
+      if load.isWanted(), !advance(load) { read(for: load) }
+      if turns.isTurnOver { return turns.enqueue(in: .clients, continueStarting) }
     }
+    isStarting = false
   }
 
   private func read(for load: Load) {

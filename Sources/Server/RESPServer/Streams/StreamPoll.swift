@@ -2,7 +2,6 @@ import LogFormat
 import RESPCodec
 import RESPKeyspace
 import RaftLog
-import RaftTransport
 
 /// Runs a command with which a client waits or polls for records: an `XREAD BLOCK`, an `XREADGROUP`,
 /// an `XCLAIM` or an `XAUTOCLAIM`.
@@ -36,7 +35,7 @@ final class StreamPoll: @unchecked Sendable {
   private var proposalCount = 0
   /// The reply with which to end the command if the check or the proposal in flight finds nothing.
   private var pendingEnd: Reply?
-  private var deadline: BlockTimeouts.Deadline?
+  private var timeout: ClientTimers.Timer?
   /// The time at which the reader was first registered.
   private(set) var blockedSince: Duration?
 
@@ -55,17 +54,18 @@ final class StreamPoll: @unchecked Sendable {
   var isBlocking: Bool { request.command.blocks }
 
   func start() {
-    let (host, empty) = (service.host, client.makeReplyBuilder(ticket))
+    let empty = client.makeReplyBuilder(ticket)
     let state = BlockedReader { [self] event in
       switch event {
       case .recordsAvailable(let sources):
         let narrowed = NarrowedRead(request) { _ in sources }
-        host.execute { [self] in propose(narrowed) }
-      case .ended: host.execute { [self] in client.finish(ticket, .nullArray) }
+        service.deliver { [self] in propose(narrowed) }
+      case .ended: service.deliver { [self] in client.finish(ticket, .nullArray) }
       case .reply(let reply):
         var builder = empty
         if !builder.add(reply) { _ = builder.add(.noReplyMemory) }
-        host.execute { [self, output = builder.output] in client.finish(ticket, output) }
+        let output = builder.output
+        service.deliver(pinning: output.pinIndex) { [self] in client.finish(ticket, output) }
       }
     }
     (reader, isRegistered) = (state, false)
@@ -80,23 +80,20 @@ final class StreamPoll: @unchecked Sendable {
     if let reply = pendingEnd.take() { return end(with: reply) }
     guard blockedSince == nil else { return }
     blockedSince = service.host.now
-    guard let timeout = request.command.blockingRead?.blockMilliseconds, timeout > 0 else { return }
-    deadline = .init(time: service.host.now + .milliseconds(timeout), clientID: client.id)
-    service.blockTimeouts.add(self, at: deadline!)
+    client.resumeReading()
+    guard let time = request.command.blockingRead?.blockMilliseconds, time > 0 else { return }
+    service.timers.set(&timeout, in: .milliseconds(time)) { [self] in end(with: .nullArray) }
   }
 
   /// Proposes the command, because it would change a group.
   func propose(_ narrowed: NarrowedRead?) {
     let narrowed = isBlocking || proposalCount < Self.narrowedProposalsMax ? narrowed : nil
     (isProposing, isNarrowed, proposalCount) = (true, narrowed != nil, proposalCount + 1)
-    let start = { [self] in
-      guard client.isWaiting(for: ticket) else { return }
-      let batch = narrowed?.batch ?? request.batch
-      let operation = ClientOperation(.admit(batch), for: client, ticket, nil, service)
-      operation.narrowedRead = narrowed
-      operation.start()
-    }
-    if !service.turns.runNow(start) { service.turns.enqueue(in: .clients, start) }
+    guard client.isWaiting(for: ticket) else { return }
+    let batch = narrowed?.batch ?? request.batch
+    let operation = ClientOperation(.admit(batch), for: client, ticket, nil, service)
+    operation.narrowedRead = narrowed
+    operation.start()
   }
 
   /// Ends the command with `reply` as soon as it would wait.
@@ -110,7 +107,7 @@ final class StreamPoll: @unchecked Sendable {
       if case .success(let machine) = result {
         return machine.blockedReaders.end(reader, in: machine.keyspace)
       }
-      service.host.execute { [self] in if !isProposing { client.finish(ticket, reply) } }
+      service.deliver { [self] in if !isProposing { client.finish(ticket, reply) } }
     }
   }
 
@@ -126,7 +123,7 @@ final class StreamPoll: @unchecked Sendable {
 
   /// Releases the timeout and the reader, because the command has ended.
   func cancel() {
-    if let deadline = deadline.take() { service.blockTimeouts.remove(at: deadline) }
+    service.timers.cancel(&timeout)
     releaseReader()
   }
 

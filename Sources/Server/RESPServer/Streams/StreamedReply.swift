@@ -75,8 +75,12 @@ final class StreamedReply: @unchecked Sendable {
   }
 
   /// Loads the bodies of the prepared part. `completion` may run before this method returns.
-  func loadPart(using loader: RecordLoader, _ completion: @escaping RecordLoader.Completion) {
-    loader.load(part.compactMap(\.record.location), importedBodies: importedBodies, completion)
+  func loadPart(
+    using loader: RecordLoader, isWanted: @escaping () -> Bool,
+    _ completion: @escaping RecordLoader.Completion
+  ) {
+    let locations = part.compactMap(\.record.location)
+    loader.load(locations, importedBodies: importedBodies, isWanted: isWanted, completion)
   }
 
   /// Encodes the prepared part in one or more pieces, given the result of `loadPart`.

@@ -54,8 +54,8 @@ final class DeterministicCluster<Node: ClusterNode> {
     let found = Mutex<Int?>(nil)
     while world.now < Self.timeLimit {
       for (i, member) in nodes.enumerated() {
-        member.node.preparedRuntime.withStatus { status in
-          if status?.role == .leader { found.withLock { $0 = i } }
+        _ = member.host.execute {
+          if member.node.preparedRuntime.leaderTerm != nil { found.withLock { $0 = i } }
         }
       }
       advance(until: world.now + 10_000_000) { false }

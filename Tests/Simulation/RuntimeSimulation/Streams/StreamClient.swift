@@ -91,8 +91,7 @@ struct StreamClient {
     let node = fixedNode ?? cluster.randomNode(&random)
     oracle.note("to node \(node): \(command)")
     let response = await servers.withConnection(to: node) { [servers] connection in
-      connection.startTimers()
-      return servers.classify(try await servers.request([command], on: connection)[0])
+      servers.classify(try await servers.request([command], on: connection)[0])
     }
     oracle.note("from node \(node): \((response ?? .rejected).summary)")
     return response ?? .rejected

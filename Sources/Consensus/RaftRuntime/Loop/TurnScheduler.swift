@@ -1,11 +1,13 @@
 import DequeModule
-package import RaftRuntime
 
 /// Shares the event loop between the node and the connections of all ports.
 ///
 /// Work for a connection runs in short *turns*. Once the turns have used a slice of time, the next
 /// ones wait, and the loop runs the node's timers and polls its sockets. The node's delay therefore
 /// depends on the longest turn, but not on the number of connections or the amount of their input.
+///
+/// Anything whose number clients control must run in a turn. Outside of turns, the loop may only
+/// queue such work. Requests wait in a `RetryQueue` instead of setting a timer each.
 ///
 /// Invariants:
 /// - The queues alternate, so a flood on one port does not delay another.
@@ -17,6 +19,8 @@ package final class TurnScheduler: @unchecked Sendable {
     case members
     case otherPeers
     case clients
+    /// Requests that a `RetryQueue` resumes.
+    case waiting
     /// Clients whose TLS handshake has not finished. Each can take a millisecond.
     case handshakes
     /// Commands that visit all clients.
@@ -25,8 +29,7 @@ package final class TurnScheduler: @unchecked Sendable {
   }
 
   private unowned let host: any NodeHost
-  /// `TCPHost` opens it.
-  let polls = PollNotifier()
+  private let runAfterPoll: (@escaping @Sendable () -> Void) -> Bool
   private var queues = Queue.allCases.map { _ in Deque<() -> Void>() }
   private var lastQueue = 0
   /// The time that turns have taken since the last pause.
@@ -36,15 +39,22 @@ package final class TurnScheduler: @unchecked Sendable {
   /// Whether `runQueuedTurns` is scheduled or running.
   private var isScheduled = false
   /// The input of all `ReadPacer`s that waits for a turn.
-  var heldBytes = 0
+  package var heldBytes = 0
 
   private static let turn = Duration.microseconds(500)
   private static let slice = Duration.milliseconds(2)
-  /// The wait after a slice if there is no `PollNotifier`, as in the simulator.
+  /// The wait after a slice if the host cannot report a poll, as in the simulator.
   private static let pause = Duration.microseconds(50)
 
   /// Creates a scheduler that must not be used after `host` has been released.
-  package init(on host: any NodeHost) { self.host = host }
+  /// `runAfterPoll` runs work once the loop has polled its sockets, or returns false.
+  package init(
+    on host: any NodeHost,
+    runAfterPoll: @escaping (@escaping @Sendable () -> Void) -> Bool = { _ in false }
+  ) {
+    self.host = host
+    self.runAfterPoll = runAfterPoll
+  }
 
   /// Whether the current turn should end, and queue the rest of its work.
   package var isTurnOver: Bool { turnStart.map { host.now - $0 >= Self.turn } ?? true }
@@ -67,6 +77,11 @@ package final class TurnScheduler: @unchecked Sendable {
     return true
   }
 
+  /// Runs `work` now if `runNow` allows it, and otherwise in a later turn.
+  package func run(in queue: Queue, _ work: @escaping () -> Void) {
+    if !runNow(work) { enqueue(in: queue, work) }
+  }
+
   /// Runs `work` in a later turn. With `isFirst`, it runs before the other turns of its queue.
   package func enqueue(in queue: Queue, isFirst: Bool = false, _ work: @escaping () -> Void) {
     if isFirst { queues[queue.rawValue].prepend(work) } else { queues[queue.rawValue].append(work) }
@@ -75,6 +90,9 @@ package final class TurnScheduler: @unchecked Sendable {
 
   /// Adds to the current turn the estimated time of work that it causes outside of any turn.
   package func charge(_ time: Duration) { turnStart? -= time }
+
+  /// Drops the waiting turns once the loop has ended, because they retain the host.
+  package func discardTurns() { queues = queues.map { _ in [] } }
 
   private func runTurn(_ work: () -> Void) {
     turnStart = host.now
@@ -92,7 +110,7 @@ package final class TurnScheduler: @unchecked Sendable {
       spent = .zero
       runQueuedTurns()
     }
-    if !polls.notify(startSlice) { host.execute(at: host.now + Self.pause, startSlice) }
+    if !runAfterPoll(startSlice) { host.execute(at: host.now + Self.pause, startSlice) }
   }
 
   private func runQueuedTurns() {
