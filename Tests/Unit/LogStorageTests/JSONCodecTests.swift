@@ -52,6 +52,7 @@ import Testing
     (#"{"id":1,"range":[1,2,3]}"#, "range.2"),
     (#"{"id":1,"shape":{"kind":"circle","radius":1,"side":2}}"#, "shape.side"),
     (#"{"id":1,"constant":{"format":1,"tags":[],"new":0}}"#, "constant.new"),
+    (#"{"id":1,"constant":{"format":2,"tags":[]}}"#, "constant.format"),
   ])
   func unknownFieldIsAnError(json: String, path: String) throws {
     let message = try #require(failure(Order.self, json))
@@ -70,7 +71,7 @@ import Testing
 
   @Test(arguments: [
     #"{"id":1,"item":null,"list":[null,{"name":"a","note":null}]}"#,
-    #"{"id":1,"constant":{"tags":[3,1,2,5,4,6],"format":2}}"#,
+    #"{"id":1,"constant":{"tags":[3,1,2,5,4,6],"format":1}}"#,
     #"{"id":1,"shape":{"kind":"square","length":2,"color":{"name":"red"}}}"#,
     #"{"id":1e2}"#,
   ])
@@ -79,6 +80,12 @@ import Testing
   }
 
   // MARK: Values
+
+  @Test func valueThatJSONCannotStoreIsRejected() throws {
+    let codec = LogCodec.json([String: Decimal].self)
+    #expect(throws: EncodingError.self) { try codec.encode(["average": .nan]) }
+    try expectRoundTrip(["NaN": Decimal(1)])
+  }
 
   @Test func scalarsRoundTrip() throws {
     try expectRoundTrip([Int64.min, .max, (1 << 53) + 1, 0])

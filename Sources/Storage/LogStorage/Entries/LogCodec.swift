@@ -51,7 +51,7 @@ extension LogCodec where Value: Codable & SendableMetatype {
   /// Stores values of a `Codable` type as JSON with sorted keys.
   ///
   /// Decoding throws a `DecodingError` that names the field if a required field is missing, or if
-  /// the JSON has a field, at any depth, that the type neither reads nor writes. An older program
+  /// the JSON has a field, at any depth, whose value the type would lose. An older program
   /// therefore stops instead of building its state from part of a value.
   ///
   /// - Parameters:

@@ -11,7 +11,16 @@ struct JSONCoder<Value: Codable>: Sendable {
 
   init() { encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes] }
 
-  func encode(_ value: Value) throws -> Data { try encoder.encode(value) }
+  func encode(_ value: Value) throws -> Data {
+    let text = try encoder.encode(value)
+    // `JSONEncoder` writes `Decimal.nan` as a bare word, which no program could read again.
+    if text.containsNaN, (try? decoder.decode(AnyValue.self, from: text)) == nil {
+      let message = "a Decimal is NaN, which JSON cannot store; check for a division by zero"
+      throw EncodingError.invalidValue(
+        Decimal.nan, .init(codingPath: [], debugDescription: message))
+    }
+    return text
+  }
 
   func decode(_ text: Data, ignoringUnknownFields: Bool) throws -> Value {
     let value: Value
@@ -31,7 +40,7 @@ struct JSONCoder<Value: Codable>: Sendable {
     }
     if ignoringUnknownFields { return value }
     // A value that reproduces its text, in any order, has lost nothing and needs no slow check.
-    let written = try encode(value)
+    let written = try encoder.encode(value)
     if written != text, written.unorderedHash != text.unorderedHash {
       try JSONOutline.check(Value.self, text: text, written: written)
     }
@@ -39,7 +48,21 @@ struct JSONCoder<Value: Codable>: Sendable {
   }
 }
 
+/// Decodes from any valid JSON.
+private struct AnyValue: Decodable {
+  init(from decoder: any Decoder) {}
+}
+
 extension Data {
+  fileprivate var containsNaN: Bool {
+    var window: UInt32 = 0
+    for byte in self {
+      window = (window << 8 | UInt32(byte)) & 0xFF_FFFF
+      if window == 0x4E_614E { return true }
+    }
+    return false
+  }
+
   /// A hash of JSON text that ignores the order of fields and elements, because a set encodes them
   /// in any order. It is the sum of the hashes of the parts between brackets and commas.
   fileprivate var unorderedHash: UInt64 {

@@ -12,12 +12,16 @@ final class JSONOutline: Decodable {
   struct Key: CodingKey, Hashable {
     let stringValue: String
     let intValue: Int?
+    /// The name of a field, or an empty string for an element.
+    var name: String { intValue == nil ? stringValue : "" }
 
     init(stringValue: String) { (self.stringValue, intValue) = (stringValue, nil) }
     init(intValue: Int) { (stringValue, self.intValue) = ("\(intValue)", intValue) }
   }
 
   private(set) var children: [Key: JSONOutline] = [:]
+  /// A hash of the value that ignores the order of elements, because a set encodes them in any order.
+  private var valueHash = 0
   var isRead = false
   /// Whether `allKeys` had to omit this field, which is how an enum overlooks an unknown case.
   var isOmitted = false
@@ -27,17 +31,23 @@ final class JSONOutline: Decodable {
       for key in object.allKeys { children[key] = try object.decode(Self.self, forKey: key) }
     } else if var array = try? decoder.unkeyedContainer() {
       while !array.isAtEnd { children[Key(intValue: children.count)] = try array.decode(Self.self) }
+    } else {
+      valueHash =
+        (try? String(from: decoder).hashValue) ?? (try? Bool(from: decoder).hashValue)
+        ?? (try? Int128(from: decoder).hashValue) ?? (try? Double(from: decoder).hashValue) ?? 1
     }
+    for (key, child) in children { valueHash &+= [key.name.hashValue, child.valueHash].hashValue }
   }
 
   /// Throws an error that names the field if decoding fails at an unknown enum case, or if the text
-  /// has a field or an element that the type neither reads nor writes.
+  /// has a field or an element that the type does not read and would not write.
   ///
   /// - Parameters:
   ///   - type: The type to decode.
   ///   - text: The stored JSON.
   ///   - written: The decoded value, encoded again, or `nil` to skip the search for unread fields.
   ///     A type can write a field that it never reads, such as a `let` with an initial value.
+  ///     That loses nothing only if it writes the stored value.
   static func check<Value: Decodable>(_ type: Value.Type, text: Data, written: Data?) throws {
     let outline = try parse(text)
     let root = try JSONDecoder().decode(Root.self, from: text).decoder
@@ -49,11 +59,14 @@ final class JSONOutline: Decodable {
     let unread = outline.paths { !$0.isRead }
     guard !unread.isEmpty, let written else { return }
     var known: Set<[String]> = []
-    try parse(written).visit { path, _ in
-      known.insert(location(of: path))
+    try parse(written).visit { path, value in
+      known.insert(value.identity(at: path))
       return true
     }
-    try reject(unread.filter { !known.contains(location(of: $0)) })
+    let lost = unread.filter { path in
+      !known.contains(path.reduce(outline) { $0.children[$1]! }.identity(at: path))
+    }
+    try reject(lost)
   }
 
   /// Gives access to the decoder of a whole text, which stays valid after `decode` returns.
@@ -102,11 +115,9 @@ final class JSONOutline: Decodable {
     return paths
   }
 
-  /// Returns a path without the positions of the enclosing elements, because a set or a dictionary
-  /// encodes its elements in any order.
-  private static func location(of path: [Key]) -> [String] {
-    path.dropLast().map { $0.intValue == nil ? $0.stringValue : "" }
-      + path.suffix(1).map(\.stringValue)
+  /// Identifies this value by its hash and its path, without the positions of enclosing elements.
+  private func identity(at path: [Key]) -> [String] {
+    path.dropLast().map(\.name) + path.suffix(1).map(\.stringValue) + ["\(valueHash)"]
   }
 
   /// Throws if there is an unknown field. Every process names the same one.
@@ -114,7 +125,8 @@ final class JSONOutline: Decodable {
     guard let path = unknown.min(by: { $0.dotted < $1.dotted }) else { return }
     let message =
       "this program does not know the field `\(path.dotted)`; run the program that wrote it or a "
-      + "newer one, or, if the property was removed, decode and discard it in init(from:)"
+      + "newer one. If the property is a `let` with an initial value, make it a `var`. If it was "
+      + "removed, decode and discard it in init(from:)"
     throw DecodingError.dataCorrupted(.init(codingPath: path, debugDescription: message))
   }
 }
