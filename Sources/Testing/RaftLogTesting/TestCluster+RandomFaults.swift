@@ -105,6 +105,11 @@ extension TestCluster {
       }
       group.addTask { [self] in
         var random = SimulationRandom(seed: world.nextRandom())
+        // Both programs run together for a while, before a snapshot can hide a difference.
+        if let id = ids.first(where: { !runsThisProgram($0) }) {
+          try inject(.restart, at: id, of: ids)
+          try await sleep(for: .seconds(2))
+        }
         for _ in 0..<8 {
           try await sleep(for: .microseconds(Int.random(in: 0...500_000, using: &random)))
           let id = ids.randomElement(using: &random)!
