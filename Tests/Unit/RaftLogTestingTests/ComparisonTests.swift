@@ -68,6 +68,25 @@ import Testing
     return cluster
   }
 
+  @Test func memberThatRetainsOtherCommandsDiffers() async throws {
+    struct Queue: StateMachine {
+      let keepsAll: Bool
+      var firstRetainedIndex: LogIndex?
+
+      mutating func apply(_ command: Int, context: CommandContext) {
+        if !keepsAll || firstRetainedIndex == nil { firstRetainedIndex = context.index }
+      }
+      func snapshot() -> StateCapture { { _ in } }
+      func restore(from reader: inout StateReader) {}
+      func digest() -> StateDigest { { _ in } }
+    }
+    let cluster = try TestCluster {
+      ReplicatedStateMachine(Queue(keepsAll: $0.id == 2), codec: .json, configuration: $0)
+    }
+    for command in 1...3 { try cluster.perform(command) }
+    #expect(try await cluster.run { try await cluster[1].verifyReplicas() }.differing == [2])
+  }
+
   @Test func changedRowIsReportedUntilAllMembersAgree() async throws {
     let cluster = try makeCluster()
     func reports() async throws -> Set<[NodeID]> {

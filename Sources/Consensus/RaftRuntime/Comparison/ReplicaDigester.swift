@@ -86,7 +86,8 @@ final class ReplicaDigester: @unchecked Sendable {
     // snapshot. Members that lack different entries then have different bases.
     let first = capture.applied.firstRetained.map { max($0, member.node.status.compacted + 1) }
     job.unread = min(first ?? end, end)..<end
-    job.basis = "program version \(capture.supportedVersion), entries from \(first ?? end)"
+    job.basis = "program version \(capture.supportedVersion)"
+    if let first, first != capture.applied.firstRetained { job.basis += ", entries from \(first)" }
     renewPin(of: job)
     let hasher = StateHasher { [self] in
       if job.hasEnded.load(ordering: .relaxed) { throw CancellationError() }
