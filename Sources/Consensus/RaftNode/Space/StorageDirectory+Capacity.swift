@@ -18,6 +18,21 @@ extension StorageDirectory {
       $0 + (isNodeFile($1.name) ? min($1.size, 1 << 48) : 0)
     }
   }
+
+  /// Whether a manifest and all segments have been deleted. A scrub repairs a smaller loss.
+  package var hasLostItsLog: Bool {
+    do {
+      _ = try open(ManifestHeader.names[0], .read)
+      return false
+    } catch {
+      guard error.isNotFound else { return false }
+    }
+    do {
+      return try !list().contains { SegmentName($0.name) != nil }
+    } catch {
+      return error.isNotFound
+    }
+  }
 }
 
 /// Returns whether a log or a node creates files with this name.

@@ -146,13 +146,20 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     measureCapacity()
   }
 
-  /// Measures the disk periodically, because other processes can fill it at any time.
+  /// Measures the disk periodically, because other processes can fill it or delete the log at any
+  /// time. Writes to deleted files still succeed.
   private func measureCapacity() {
     guard let member = stage.member else { return }
     let threshold = member.node.freeBytesThreshold
     io.run(on: .reader) { directory in
-      directory.measureCapacity(threshold: threshold)
-    } then: { [self] capacity in
+      (directory.measureCapacity(threshold: threshold), directory.hasLostItsLog)
+    } then: { [self] capacity, isLost in
+      guard !isLost else {
+        let message =
+          "the log in \(options.path) was deleted while the node ran; replace this node, or "
+          + "restore a backup if it was the only one"
+        return finish(NodeError(code: .inconsistent, message: message))
+      }
       if let capacity { step(.capacityMeasured(capacity)) }
       host.execute(at: host.now + Self.capacityInterval) { [self] in measureCapacity() }
     }
