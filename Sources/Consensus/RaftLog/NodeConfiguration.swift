@@ -30,6 +30,12 @@ public struct NodeConfiguration: Sendable {
   /// or a peer with any other name, including none. Give each cluster of an application its own
   /// name, so that a node that is given the wrong directory cannot serve another cluster's log.
   public var clusterName: String?
+  /// The ID of a cluster whose database this node may adopt when it founds a cluster alone.
+  ///
+  /// Set it only if that cluster's logs are lost or the database is a copy. The `foreignDatabase`
+  /// error has the ID. The new cluster keeps the active version and the idempotency keys, but its
+  /// log indices start again at 1.
+  public var adoptedCluster: String?
   /// The `HOST:PORT` address of each initial member, at which the other members reach it. Put an
   /// IPv6 address in brackets.
   ///

@@ -43,7 +43,8 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     self.codec = codec.command
     let executor = BlockingExecutor()
     let state = PersistentReplica(
-      machine, codec: codec, executor: executor, observer: configuration.outputObserver)
+      machine, codec: codec, executor: executor, observer: configuration.outputObserver,
+      adoptedCluster: configuration.adoptedCluster)
     super.init(configuration, state: state, executor: executor)
   }
 

@@ -57,7 +57,7 @@ import Testing
   }
 
   private func failure<Node>(of node: NodeID, in cluster: TestCluster<Node>) -> (any Error)? {
-    cluster.advance(by: .seconds(1))
+    cluster.advance(by: .seconds(3))
     guard case .failure(let error)? = cluster[node].outcome else { return nil }
     return error
   }
@@ -119,6 +119,38 @@ import Testing
     try cluster.restart(1)
     #expect(
       "\(failure(of: 1, in: cluster) as Any)".contains("does not begin with an initial state"))
+  }
+
+  @Test func soleFounderThatLosesItsDirectoryFindsItsCluster() async throws {
+    let cluster = try TestCluster(nodes: 1, node: Sum.node)
+    try cluster.perform(1)
+    try cluster.join(2)
+    try await cluster.run { try await cluster[1].add(2, at: cluster.address(of: 2)) }
+    cluster.advance(by: .seconds(2))
+    cluster.kill(1)
+    cluster.advance(by: .seconds(5))
+    cluster[diskOf: 1] = SimulatedDisk()
+    try cluster.restart(1)
+    let error = failure(of: 1, in: cluster) as? NodeError
+    #expect(error?.code == .bootstrapFailed && error?.message.contains("join") == true)
+  }
+
+  @Test func nodeHaltsWhenItsLogIsDeleted() throws {
+    let cluster = try TestCluster(nodes: 1, node: Sum.node)
+    try cluster.perform(1)
+    let disk = cluster[diskOf: 1]
+    for file in try disk.list() where file.isRegular { try disk.remove(file.name) }
+    #expect((failure(of: 1, in: cluster) as? NodeError)?.message.contains("was deleted") == true)
+  }
+
+  @Test func nodesThatShareADatabaseHalt() throws {
+    let shared = Database()
+    let cluster = try makeCluster(nodes: 3, shared, shared, shared)
+    let leader = try cluster.leader()
+    cluster.advance(by: .seconds(1))
+    try cluster.perform(5, on: leader)
+    let errors = cluster.nodes.compactMap { failure(of: $0, in: cluster) }
+    #expect(errors.count { "\($0)".contains("a database of its own") } == 2 && shared.sum == 5)
   }
 
   // MARK: Adoption

@@ -1,5 +1,6 @@
 import LogStorage
 import RaftLogTesting
+import SimulatedIO
 import TestSupport
 import Testing
 
@@ -98,6 +99,30 @@ import Testing
     try await new.run { try await new[1].takeSnapshot() }
     try old.restart(1)
     #expect(try old.read(on: 1) { $0.count } == 3)
+  }
+
+  @Test(arguments: [false, true])
+  func olderFounderHaltsAtTheInitialValuesOfANewerOne(fromSnapshot: Bool) async throws {
+    let new = try TestCluster {
+      ReplicatedStateMachine(DeclaredShelf(labels: ["a"]), codec: .json, configuration: $0)
+    }
+    let old = new.withProgram { ReplicatedStateMachine(Shelf(), codec: .json, configuration: $0) }
+    try old.restart(3)
+    // Let the node found the cluster, but not lead it.
+    while try !old[diskOf: 3].list().contains(where: { $0.name == "snapshot-0-0" }) {
+      old.advance(by: .microseconds(100))
+    }
+    old.kill(3)
+    for _ in 0..<(fromSnapshot ? 50 : 1) {
+      let leader = try new.leader()
+      try new.perform(.init(count: 1), on: leader)
+      if fromSnapshot { try await new.run { _ = try await new[leader].takeSnapshot() } }
+    }
+    try old.restart(3)
+    old.advance(by: .seconds(5))
+    #expect("\(old[3].outcome as Any)".contains("does not know the field `labels`"))
+    try new.restart(3)
+    #expect(try new.read(on: 3) { $0.labels } == ["a"])
   }
 
   @Test(arguments: [(1, 1, false), (1, 2, true), (2, 2, false)])

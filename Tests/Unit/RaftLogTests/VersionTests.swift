@@ -247,6 +247,48 @@ extension TestCluster {
     #expect(events.count { $0 == "migrate 2" } == 1)
   }
 
+  @Test(arguments: 1...10 as ClosedRange<UInt64>)
+  func faultsFindAChangeThatDeclaresNoVersion(seed: UInt64) async throws {
+    struct Doubling: StateMachine, Codable {
+      var value = 0
+      mutating func apply(_ amount: Int, context: CommandContext) -> Int {
+        value += 2 * amount
+        return value
+      }
+    }
+    let new = try TestCluster(seed: seed, node: Sum.node).withProgram {
+      ReplicatedStateMachine(Doubling(), codec: .json, configuration: $0)
+    }
+    let error = await #expect(throws: SimulationError.self) {
+      try await new.runWithFaults(rounds: 1) { node, _ in
+        try await node.perform(1)
+      } comparing: {
+        try await $0.read { $0.value }
+      }
+    }
+    #expect(error?.code == .diverged)
+  }
+
+  @Test func databaseKeepsItsVersionInAnotherCluster() throws {
+    let storage = Storage()
+    func makeCluster(seed: UInt64, adopting id: String?) throws
+      -> TestCluster<ReplicatedStateMachine<Database<Two>>>
+    {
+      try TestCluster(nodes: 1, seed: seed) {
+        var configuration = $0
+        configuration.adoptedCluster = id
+        return Database<Two>(storage: storage).node(configuration)
+      }
+    }
+    try makeCluster(seed: 1, adopting: nil).perform(1, idempotencyKey: "a")
+    let refusal = try makeCluster(seed: 2, adopting: "another").failure(of: 1)
+    let id = try #require(refusal.split(separator: "\"").dropFirst().first)
+    let cluster = try makeCluster(seed: 3, adopting: String(id))
+    try cluster.perform(1, idempotencyKey: "a")
+    try cluster.perform(2)
+    #expect(storage.current.events == ["migrate 2", "1 at 2", "2 at 2"])
+  }
+
   // MARK: Old programs
 
   @Test(arguments: [nil, 3] as [NodeID?])

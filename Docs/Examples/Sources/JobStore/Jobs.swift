@@ -103,7 +103,7 @@ public struct Jobs: PersistentStateMachine {
 
   public func migrate(to version: Int, checkpoint: Checkpoint) async throws {
     var migrator = DatabaseMigrator()
-    migrator.registerMigration("v\(version)") { db in
+    migrator.registerMigration("replicated-v\(version)") { db in
       if version == 2 {
         try db.alter(table: "job") { $0.add(column: "retries", .integer).notNull().defaults(to: 0) }
       }

@@ -143,11 +143,15 @@ package struct ClusterBootstrap: Sendable {
     return [.announce] + advance()
   }
 
+  /// Whether a peer can affect the bootstrap. A sole founder has no peers to ask, but a member of a
+  /// cluster that connects to it shows that it has lost its directory.
+  package func isRelevant(_ other: PeerIdentity) -> Bool {
+    peers.contains { $0.id == other.id } || peers.count == 1 && other.isBootstrapped
+  }
+
   /// Handles the identity from a peer's handshake.
   package mutating func receive(_ other: PeerIdentity) -> [Effect] {
-    guard !isFinished, other.id != id, peers.contains(where: { $0.id == other.id }) else {
-      return []
-    }
+    guard !isFinished, other.id != id, isRelevant(other) else { return [] }
     peerIdentities.removeAll { $0.id == other.id }
     peerIdentities.append(other)
     return advance()

@@ -21,6 +21,7 @@ extension Applier {
         message: "the initial state is larger than an entry (limit \(bytesMax) bytes); start one "
           + "node with an empty data directory and no other members, and then add the others")
     }
+    try mutate { $0.control.founderVersion = supportedVersion }
     try capture().1(&writer)
     try writer.flush()
     return [.initialState(Bytes(bytes))]

@@ -169,8 +169,8 @@ package final class Applier: @unchecked Sendable {
         try state.migrate(after: index - 1)
       } catch {
         throw StateError(
-          description: "the migration to version \(state.control.version) failed: \(error); "
-            + "correct it and restart the node")
+          description: "the migration to version \(state.control.version) failed, and runs again "
+            + "after a restart: \(error)")
       }
     }
   }

@@ -7,6 +7,8 @@ import LogFormat
 package struct ControlState: Hashable, Sendable {
   /// The active version. It never falls.
   package var version = 1
+  /// The supported version of the program that wrote the initial state in entry 1.
+  var founderVersion = 1
   /// The fingerprint of the database that the cluster adopted, or 0 if it started without data.
   var adoptedFingerprint: UInt64 = 0
 
@@ -14,11 +16,13 @@ package struct ControlState: Hashable, Sendable {
 
   init(from reader: inout ByteReader) throws(FormatError) {
     version = try reader.version()
+    founderVersion = try reader.version()
     adoptedFingerprint = try reader.u64()
   }
 
   func write(to writer: inout ByteWriter) {
     writer.version(version)
+    writer.version(founderVersion)
     writer.u64(adoptedFingerprint)
   }
 }

@@ -30,6 +30,7 @@ package struct StateHeader: Sendable {
     writerVersion = try fields.version()
     control = try ControlState(from: &fields)
     (reader.version, reader.writerVersion) = (control.version, writerVersion)
+    reader.founderVersion = control.founderVersion
   }
 
   func write(to writer: inout StateWriter) throws {

@@ -24,6 +24,10 @@ final class NodeStartup: @unchecked Sendable {
     case finished
   }
 
+  /// How long a sole founder listens for a cluster that it already belongs to. The members dial a
+  /// node that is down at least once per second.
+  private static let soleFounderDelay = Duration.milliseconds(1200)
+
   private var state = State.opening
   /// Tells the state machine's lane to stop writing the initial state.
   private let isCancelled = Atomic(false)
@@ -106,7 +110,7 @@ final class NodeStartup: @unchecked Sendable {
 
   /// Throws if this node is bootstrapping a cluster and `peer` is not one of the initial members.
   func validate(_ peer: PeerIdentity) throws(HandshakeError) {
-    if case .bootstrapping = state, !options.peers.contains(where: { $0.id == peer.id }) {
+    if case .bootstrapping(let bootstrap, _) = state, !bootstrap.isRelevant(peer) {
       throw .notInitialMember(peer.id)
     }
   }
@@ -118,13 +122,13 @@ final class NodeStartup: @unchecked Sendable {
     let isAlone = !options.usesNetwork || file.initialConfiguration?[options.id]?.address == ""
     let members = isAlone ? [(options.id, "")] : options.peers.map { ($0.id, $0.address) }
     do throws(BootstrapError) {
-      var bootstrap = try ClusterBootstrap(options.id, peers: members, file: file)
-      let effects = bootstrap.start()
+      let bootstrap = try ClusterBootstrap(options.id, peers: members, file: file)
       state = .bootstrapping(bootstrap, file)
       peers.listen(as: bootstrap.identity)
-      execute(effects)
-      if case .bootstrapping(let bootstrap, _) = state {
-        reporter.waitingForInitialMembers(bootstrap.missingPeers)
+      reporter.waitingForInitialMembers(bootstrap.missingPeers)
+      guard members.count == 1, !isAlone else { return advanceBootstrap { $0.start() } }
+      host.execute(at: host.now + Self.soleFounderDelay) { [self] in
+        advanceBootstrap { $0.start() }
       }
     } catch {
       fail(.invalidOptions, error.message)

@@ -38,7 +38,7 @@ public struct Checkpoint: Sendable {
   // Row 0 contains the format (u8), the group ID, the index (u64), the number of keys that were
   // ever inserted (u64) and the `ControlState`. The other rows are a ring buffer of
   // `IdempotencyTable.Record`.
-  private static let format: UInt8 = 2
+  private static let format: UInt8 = 3
 
   init(
     group: UID, index: LogIndex, control: ControlState, keyCount: Int,

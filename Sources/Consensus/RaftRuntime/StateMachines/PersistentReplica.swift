@@ -37,6 +37,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private let codec: CommandCodec<Machine.Command, Machine.Output>
   private let executor: BlockingExecutor
   private let observer: OutputObserver?
+  /// See `NodeConfiguration.adoptedCluster`.
+  private let adoptedCluster: String?
   private var group = UID(high: 0, low: 0)
   package let supportedVersion = Machine.supportedVersion
   package var control = ControlState()
@@ -47,15 +49,21 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   /// The number of transactions whose checkpoints are still to be read back. This detects a state
   /// machine that fails to insert or replace them, before a restart applies commands twice.
   private var unverifiedTransactions = 0
+  /// The index of the checkpoint that this node last saved or loaded.
+  private var checkpointIndex: LogIndex = 0
+  /// The number of batches of commands before which the checkpoint is still to be read. This detects
+  /// nodes that share a database, and would each apply every command to it.
+  private var ownershipChecks = 3
 
   package init(
     _ machine: Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
-    executor: BlockingExecutor, observer: OutputObserver? = nil
+    executor: BlockingExecutor, observer: OutputObserver? = nil, adoptedCluster: String? = nil
   ) {
     self.machine = machine
     self.codec = codec
     self.executor = executor
     self.observer = observer
+    self.adoptedCluster = adoptedCluster
   }
 
   package var kind: ReplicaKind { .persistent }
@@ -71,9 +79,13 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     self.group = group
     let index = NodeOpener.foundingPosition.index
     if let stored = try loadCheckpoint() {
-      // An earlier attempt leaves a checkpoint, but no command or migration has followed it.
-      guard stored.index == index, control.version == 1 else {
+      // An earlier attempt leaves a checkpoint that no command has followed. The version and the
+      // idempotency keys carry over, so that no migration or command runs twice.
+      guard stored.index == index || stored.group.description == adoptedCluster else {
         throw NodeError(newLogWithDatabaseOf: stored.group)
+      }
+      if let firstRetained, stored.index != index {
+        throw NodeError(foreignDatabase: "retains the old log's commands from \(firstRetained)")
       }
     } else if try hasData() {
       control.adoptedFingerprint = try fingerprint()
@@ -147,6 +159,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     guard let stored = try checkpoint?.decode() else { return nil }
     try requireSupport(for: stored.control.version, of: "database")
     (control, keys, self.firstRetained) = (stored.control, stored.keys, firstRetained)
+    checkpointIndex = stored.index
     return (stored.group, stored.index)
   }
 
@@ -166,7 +179,9 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   package func finishBatch(at index: LogIndex) throws {
+    if ownershipChecks > 0, !pending.commands.isEmpty { try checkOwnership() }
     let outputs = try commit(through: index)
+    checkpointIndex = index
     if unverifiedTransactions > 0 {
       unverifiedTransactions -= 1
       guard try loadCheckpoint()?.index == index else { throw Self.checkpointNotSaved }
@@ -183,6 +198,15 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     }
   }
 
+  private func checkOwnership() throws {
+    ownershipChecks -= 1
+    let stored = try executor.run { [machine] in try await machine.lastCheckpoint() }?.decode()
+    guard let stored, stored.index > checkpointIndex else { return }
+    throw StateError(
+      description: "another process has moved the database's checkpoint from entry "
+        + "\(checkpointIndex) to \(stored.index); give each node a database of its own")
+  }
+
   package func migrate(after index: LogIndex) throws {
     let version = control.version
     let checkpoint = Checkpoint(
@@ -191,7 +215,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     // Without its checkpoint, the migration would run again after a restart.
     guard try loadCheckpoint()?.index == index, control.version == version else {
       control.version = version
-      throw StateError(description: "migrate(to:checkpoint:) did not save its checkpoint")
+      throw StateError(
+        description: "migrate(to:checkpoint:) did not save its checkpoint; \(Self.rebuildRemedy)")
     }
   }
 
@@ -238,7 +263,13 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private static var checkpointNotSaved: StateError {
     StateError(
       description: "apply did not save its checkpoint; insert or replace the rows of "
-        + "batch.checkpoint(outputs) in every transaction, even if the batch is empty")
+        + "batch.checkpoint(outputs) in every transaction, even if the batch is empty; "
+        + rebuildRemedy)
+  }
+
+  private static var rebuildRemedy: String {
+    "the database has changes that its checkpoint does not cover, so correct the program and start "
+      + "this node with an empty database, which it fills from its snapshot and log"
   }
 
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
@@ -300,8 +331,9 @@ extension NodeError {
       code: .foreignDatabase,
       message:
         "the state machine's database belongs to cluster \(group), but the data directory is "
-        + "new. Use the directory that belongs to the database, or an empty database. To found "
-        + "another cluster on the database, delete its checkpoint rows, \(Self.adoptionProcedure)")
+        + "new. Use the directory that belongs to the database, or an empty database. If that "
+        + "cluster is gone, keep the checkpoint rows, set NodeConfiguration.adoptedCluster to "
+        + "\"\(group)\", \(Self.adoptionProcedure)")
   }
 
   fileprivate init(foreignDatabase problem: String) {

@@ -158,8 +158,10 @@ extension StateMachine where Self: Codable & Sendable {
   /// Decodes the state from JSON. A missing or unknown field is an error, except for the extra
   /// fields of a newer program, which cannot affect the state before its version is active.
   public mutating func restore(from reader: inout StateReader) throws {
+    // The fields of a newer founder have initial values, which an upgrade would not bring back.
     let isAhead =
-      reader.version <= Self.supportedVersion && Self.supportedVersion < reader.writerVersion
+      max(reader.version, reader.founderVersion) <= Self.supportedVersion
+      && Self.supportedVersion < reader.writerVersion
     self = try LogCodec.json(Self.self, ignoringUnknownFields: isAhead).decode(reader.readAll())
   }
 }

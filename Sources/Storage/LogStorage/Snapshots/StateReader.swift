@@ -24,6 +24,8 @@ public struct StateReader {
   public package(set) var version = 1
   /// The supported version of the program that wrote the snapshot. It is at least `version`.
   public package(set) var writerVersion = 1
+  /// The supported version of the program that provided the initial state.
+  package var founderVersion = 1
 
   /// Creates a reader for a state in memory, such as the result of `StateWriter.bytes(of:)`.
   ///
