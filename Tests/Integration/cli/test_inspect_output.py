@@ -45,8 +45,10 @@ def test_empty_segment_is_not_listed_as_trimmed(log_with_empty_segment):
 
 @pytest.mark.parametrize("command", SEGMENT_COMMANDS)
 def test_detached_segment_can_be_inspected(detached, command):
-    walinspect(*command.split(), detached)
-    assert walinspect(*command.split(), "--json", detached).records
+    # The file cannot prove that its entries are current.
+    status = Exit.CORRUPT if command.startswith(("terms", "dump", "salvage")) else Exit.OK
+    walinspect(*command.split(), detached, status=status)
+    assert walinspect(*command.split(), "--json", detached, status=status).records
 
 
 def test_detached_segment_verifies_directly_and_through_a_symlink(detached):

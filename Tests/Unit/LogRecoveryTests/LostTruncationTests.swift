@@ -43,8 +43,10 @@ import Testing
     let view = try #require(LogView(diagnosis, in: log.disk), sourceLocation: sourceLocation)
     var messages: [String] = []
     try view.replay(onDamage: { messages.append($0.message) }) { _ in true }
+    // Readers correct a flipped bit, and then omit the truncated entries instead.
+    let deliversStale = try range != nil && log.indices.contains(18)
     #expect(
-      messages.contains { $0.contains(warning) } == (range != nil), sourceLocation: sourceLocation)
+      messages.contains { $0.contains(warning) } == deliversStale, sourceLocation: sourceLocation)
   }
 
   @Test(arguments: [false, true])
@@ -158,6 +160,9 @@ import Testing
     try log.segment.zero(frame.range)
     let plan = try planRepair(log, accepting: [])
     #expect(plan.losses.isEmpty && plan.stale == [Loss(1...18)] && plan.steps.isEmpty)
+    let view = try #require(LogView(try log.diagnose(), in: log.disk))
+    #expect(throws: LogError.self) { try view.replay { _ in true } }
+    try view.replay(from: 19) { _ in true }
     #expect(try !planRepair(log, accepting: [], acceptsStale: true).steps.isEmpty)
   }
 

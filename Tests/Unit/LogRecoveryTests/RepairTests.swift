@@ -212,7 +212,9 @@ struct RepairTests {
     if losesManifests(scenario) { try removeManifests(log.disk) }
     let untouched = try log.disk.contents()
     let plan = try repair(log.disk, keep)
-    #expect(plan.stale.isEmpty || losesManifests(scenario))
+    // The zeroed frame of a segment without a footer may have replaced the entries before it.
+    let keepsUnproven = [.endedMiddle, .endedEnd].contains(scenario) && keep == .before
+    #expect(plan.stale.isEmpty != keepsUnproven || losesManifests(scenario))
     if !plan.losses.isEmpty {
       #expect(!plan.isAccepted && plan.steps.isEmpty)
       #expect(try log.disk.contents() == untouched)

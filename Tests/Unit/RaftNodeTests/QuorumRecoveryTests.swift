@@ -105,6 +105,15 @@ import Testing
     #expect(try QuorumRecovery(from: fixture.disk).staleEntries().entries == [Loss(6...9)])
   }
 
+  /// Without the watermark, a log whose last writes were erased looks complete.
+  @Test func crashWithoutWatermarkCannotExcludeLoss() throws {
+    let fixture = try SingleNodeFixture()
+    _ = fixture.propose([Bytes("entry 2")])
+    let disk = SimulatedDisk(fixture.disk.state)
+    try disk.remove(WatermarkRecord.fileName)
+    #expect(try QuorumRecovery(from: disk).loss == Loss(first: 3))
+  }
+
   @Test func existingLossRecordMustBeAccepted() throws {
     let fixture = try SingleNodeFixture()
     fixture.step(.peerObservedRollback(2))

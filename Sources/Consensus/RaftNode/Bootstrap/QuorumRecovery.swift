@@ -51,7 +51,8 @@ package struct QuorumRecovery: Sendable {
     let isSuperseded = survivor.snapshots.corrupt.contains {
       !log.terms.contains(LogPosition(term: $0.name.term, index: $0.name.index))
     }
-    return isSuperseded ? "a corrupt snapshot is newer than the log" : nil
+    if isSuperseded { return "a corrupt snapshot is newer than the log" }
+    return log.diagnosis.doubtAboutHistory?.reason
   }
 
   /// The survivor's own entries that the new cluster will or may lack. The operator must accept

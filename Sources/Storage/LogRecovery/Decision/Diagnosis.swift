@@ -401,7 +401,7 @@ extension Finding {
   fileprivate mutating func setPossiblyTruncated(_ range: ClosedRange<LogIndex>?) {
     guard let range else { return }
     self.possiblyTruncated = range
-    detail += "; " + Self.truncationWarning(range)
+    detail += "; \(Doubt(followedByLostFrame: range))"
   }
 }
 

@@ -64,13 +64,6 @@ public struct Finding: Hashable, Sendable {
   }
 }
 
-extension Finding {
-  /// Returns the warning for a range of possibly truncated entries.
-  package static func truncationWarning(_ range: ClosedRange<LogIndex>) -> String {
-    "\(RangeFormat.entries(range)) may be stale (possibly truncated by a lost frame)"
-  }
-}
-
 extension Finding: CustomStringConvertible {
   /// A one-line summary with the verdict, location, affected entries, detail and read errors.
   public var description: String {

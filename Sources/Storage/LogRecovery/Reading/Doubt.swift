@@ -22,8 +22,9 @@ package struct Doubt: Hashable, Sendable {
     self.reason = reason
   }
 
-  /// The error for a tool that would otherwise present these entries of the log at `path` as true.
-  package func error(path: String) -> LogError { LogError(.corrupt, "\(path): \(self)") }
+  init(followedByLostFrame range: ClosedRange<LogIndex>) {
+    self.init(Loss(range), because: "possibly truncated by a lost frame")
+  }
 }
 
 extension Doubt: CustomStringConvertible {
@@ -59,7 +60,7 @@ extension Diagnosis {
 
   /// The doubt about all entries, unless the metadata shows that the directory has the log's entire
   /// history. Otherwise, valid segments may show an earlier state of the log.
-  var doubtAboutHistory: Doubt? {
+  package var doubtAboutHistory: Doubt? {
     let verdicts = Set(findings.map(\.verdict))
     let reason: String
     if !isManifestCurrent {

@@ -18,8 +18,6 @@ public struct LogView: Sendable {
     var batches: [BatchLocation]?
     /// Whether an unknown number of entries after `lastIndex` are damaged or missing.
     var endsInDamage = false
-    /// Readable entries that a lost frame may have truncated.
-    var possiblyTruncated: ClosedRange<LogIndex>?
     /// Whether the file is missing or contains a different segment.
     var isMissing = false
     var failure: ReadFailure?
@@ -54,7 +52,8 @@ public struct LogView: Sendable {
   /// the list then also reflects the frames after the break.
   private var isActiveIntact = true
   private let diagnosis: Diagnosis
-  private let doubtAboutHistory: Doubt?
+  /// The diagnosis without the findings that a running writer may have caused.
+  private let confirmed: Diagnosis
   private let directory: any StorageDirectory
 
   /// Creates a view from a diagnosis.
@@ -81,7 +80,7 @@ public struct LogView: Sendable {
     self.diagnosis = diagnosis
     self.directory = directory
     firstIndex = state.firstIndex
-    doubtAboutHistory = confirmed.doubtAboutHistory
+    self.confirmed = confirmed
     let blockingFindings = confirmed.blockingFindings
     var segments: [SegmentView] = []
     for segment in diagnosis.evidence.segments {
@@ -113,7 +112,6 @@ public struct LogView: Sendable {
           record: record, header: record.header(group: state.group), lastIndex: last,
           batches: batches,
           endsInDamage: endsInDamage,
-          possiblyTruncated: Self.possiblyTruncated(blockingFindings, in: record.fileName),
           isMissing: segment.fileBytes == nil || segment.header == .otherSegment,
           failure: ReadFailure.merging(segment.failure, scan?.failure),
           mayListReplacedEntries: !blockingFindings.isEmpty))
@@ -123,22 +121,11 @@ public struct LogView: Sendable {
     lastIndex = max(segments.last?.lastIndex ?? 0, state.firstIndex - 1)
   }
 
-  /// Returns the smallest range that covers all possibly truncated entries in the file `name`.
-  private static func possiblyTruncated(_ findings: [Finding], in name: String) -> ClosedRange<
-    LogIndex
-  >? {
-    let ranges = findings.filter { $0.file == name }.compactMap(\.possiblyTruncated)
-    guard let lower = ranges.map(\.lowerBound).min(), let upper = ranges.map(\.upperBound).max()
-    else { return nil }
-    return lower...upper
-  }
-
   /// Reads a range of entries in order, one batch at a time, using bounded memory.
   ///
-  /// A lost frame may have recorded a truncation, so readable entries before it may be stale. Such
-  /// entries are still passed to `visit`. After reading their segment, this method reports them as
-  /// damage, by calling `onDamage` or by throwing. If the directory may show an earlier state of the
-  /// log, for example because its manifest is outdated, that is reported after the entries.
+  /// Readable entries may be stale if a later write is lost, or if the manifest is outdated. Such
+  /// entries are still passed to `visit`. This method names them in its first report of damage, or
+  /// reports them as damage after the last entry.
   ///
   /// - Parameters:
   ///   - from: The first index to read. Defaults to the start of the log. Compacted entries are
@@ -153,13 +140,37 @@ public struct LogView: Sendable {
     from: LogIndex = 1, to: LogIndex = .max, onDamage: ((LogError) -> Void)? = nil,
     into visit: ([Entry]) throws -> Bool
   ) throws {
-    try read(from: from, to: to, onDamage: onDamage, into: visit)
-    guard let doubt = doubtAboutHistory else { return }
-    try Self.report(doubt.error(path: directory.path), to: onDamage)
+    var doubts = try doubts(about: from...max(from, to)).map(\.description)
+    func addingDoubts(to damage: LogError) -> LogError {
+      defer { doubts = [] }
+      let message = ([damage.message] + doubts).joined(separator: "; ")
+      return LogError(damage.code, message, storageError: damage.storageError)
+    }
+    try read(
+      from: from, to: to, onDamage: { try Self.report(addingDoubts(to: $0), to: onDamage) },
+      into: visit)
+    guard !doubts.isEmpty else { return }
+    let cause = confirmed.blockingFindings.compactMap(\.failure).first?.error
+    let damage = LogError(
+      cause == nil ? .corrupt : .storage, "\(directory.path): " + doubts.joined(separator: "; "),
+      storageError: cause)
+    try Self.report(damage, to: onDamage)
   }
 
-  private func read(
-    from: LogIndex, to: LogIndex, onDamage: ((LogError) -> Void)?,
+  /// Returns the doubts about the entries that this view delivers.
+  ///
+  /// If the log can be opened, the view shows what recovery keeps, and omits the unproven entries of
+  /// ended segments. The segments then need not be read twice.
+  private func doubts(about range: ClosedRange<LogIndex>) throws(StorageError) -> [Doubt] {
+    if confirmed.blockingFindings.isEmpty {
+      return [confirmed.doubtAboutHistory].compactMap(\.self)
+    }
+    return try confirmed.doubts(in: directory, about: range)
+  }
+
+  /// Reads like `replay`, but leaves it to the caller to report doubts.
+  package func read(
+    from: LogIndex = 1, to: LogIndex = .max, onDamage: (LogError) throws -> Void,
     into visit: ([Entry]) throws -> Bool
   ) throws {
     var next = max(from, firstIndex)
@@ -182,7 +193,7 @@ public struct LogView: Sendable {
           "\(RangeFormat.entries(max(next, segment.record.firstIndex), segment.lastIndex)) "
             + "cannot be read: \(error)",
           storageError: error)
-        try Self.report(damage, to: onDamage)
+        try onDamage(damage)
         next = segment.lastIndex + 1
         continue
       }
@@ -192,33 +203,26 @@ public struct LogView: Sendable {
         let first = max(next, location.firstIndex)
         let last = min(end, location.lastIndex, segment.lastIndex)
         if first > last { continue }
-        if first > next { try reportDamage(next, first - 1, segment, onDamage) }
+        if first > next { try onDamage(segment.damage(next, first - 1)) }
         next = last + 1
         let entries: [Entry]
         do throws(LogError) {
           entries = try reader.entries(at: location, in: first...last)
         } catch {
-          try Self.report(error, to: onDamage)
+          try onDamage(error)
           continue
         }
         guard try visit(entries) else { return }
       }
       // Report damage of unknown extent as a single open-ended range.
-      if segment.endsInDamage, to > lastIndex {
-        return try reportDamage(
-          next, nil, segment, onDamage, warning: truncationWarning(segment, from: from, to: end))
-      }
+      if segment.endsInDamage, to > lastIndex { return try onDamage(segment.damage(next, nil)) }
       if next <= min(end, segment.lastIndex) {
-        try reportDamage(next, min(end, segment.lastIndex), segment, onDamage)
-      }
-      if let warning = truncationWarning(segment, from: from, to: end) {
-        try warn(warning, segment, onDamage)
+        try onDamage(segment.damage(next, min(end, segment.lastIndex)))
       }
       next = max(next, min(end, segment.lastIndex) + 1)
     }
     if let last = segments.last, last.endsInDamage, to > lastIndex, next > lastIndex {
-      try reportDamage(
-        next, nil, last, onDamage, warning: truncationWarning(last, from: from, to: end))
+      try onDamage(last.damage(next, nil))
     }
   }
 
@@ -241,58 +245,26 @@ public struct LogView: Sendable {
     return didGrow
   }
 
-  /// Returns a warning if any of the segment's entries in `first...last` may have been truncated.
-  private func truncationWarning(_ segment: SegmentView, from first: LogIndex, to last: LogIndex)
-    -> String?
-  {
-    guard let uncertain = segment.possiblyTruncated, uncertain.upperBound >= first,
-      uncertain.lowerBound <= last
-    else { return nil }
-    return Finding.truncationWarning(uncertain)
-  }
-
-  private func warn(
-    _ warning: String, _ segment: SegmentView, _ onDamage: ((LogError) -> Void)?
-  ) throws(LogError) {
-    let name = segment.record.fileName
-    let damage =
-      if let failure = segment.failure {
-        LogError(.storage, "\(name): \(warning): \(failure)", storageError: failure.error)
-      } else {
-        LogError(.corrupt, "\(name): \(warning)")
-      }
-    try Self.report(damage, to: onDamage)
-  }
-
   private static func report(_ damage: LogError, to onDamage: ((LogError) -> Void)?)
     throws(LogError)
   {
     guard let onDamage else { throw damage }
     onDamage(damage)
   }
+}
 
-  /// Reports entries that cannot be read to `onDamage`, or throws if there is no handler. `last` is
-  /// `nil` if the end of the range is unknown.
-  private func reportDamage(
-    _ first: LogIndex, _ last: LogIndex?, _ segment: SegmentView,
-    _ onDamage: ((LogError) -> Void)?,
-    warning: String? = nil
-  ) throws(LogError) {
-    let name = segment.record.fileName
-    let entries = RangeFormat.entries(first, last)
+extension LogView.SegmentView {
+  /// Returns the error for entries that cannot be read. `last` is `nil` if their end is unknown.
+  fileprivate func damage(_ first: LogIndex, _ last: LogIndex?) -> LogError {
+    let entries = "\(record.fileName): \(RangeFormat.entries(first, last))"
     let verb = first == last ? "is" : "are"
-    let suffix = warning.map { "; \($0)" } ?? ""
-    let damage =
-      if let failure = segment.failure {
-        LogError(
-          .storage, "\(name): \(entries) cannot be read: \(failure)\(suffix)",
-          storageError: failure.error)
-      } else if segment.isMissing {
-        LogError(.lost, "\(name): \(entries) \(verb) lost because the segment is missing")
-      } else {
-        LogError(.corrupt, "\(name): \(entries) \(verb) corrupt\(suffix)")
-      }
-    try Self.report(damage, to: onDamage)
+    if let failure {
+      return LogError(
+        .storage, "\(entries) cannot be read: \(failure)", storageError: failure.error)
+    }
+    return isMissing
+      ? LogError(.lost, "\(entries) \(verb) lost because the segment is missing")
+      : LogError(.corrupt, "\(entries) \(verb) corrupt")
   }
 }
 

@@ -139,7 +139,7 @@ package struct SurvivingLog {
           let provided = segment.indices.intersection(
             RangeSet(unproven.lowerBound..<min(unproven.upperBound, .max - 1) + 1))
           doubts += provided.ranges.map {
-            Doubt(Loss(ClosedRange($0)), because: "possibly truncated by a lost frame")
+            Doubt(followedByLostFrame: ClosedRange($0))
           }
         }
         openEnd = openEnd ?? batches.openEnd

@@ -169,7 +169,7 @@ struct RepairPlanner {
   /// The entries may have counted toward a quorum, so the record must be durable before the new
   /// manifest is. If the vote is lost, nothing is written and the member still refuses to open.
   private var lossRecordSteps: [DiskStep] {
-    guard evidence.isClusterMember, rebuildsManifest || !losses.isEmpty,
+    guard evidence.isClusterMember, rebuildsManifest || !(losses + stale).isEmpty,
       var vote = evidence.vote
     else { return [] }
     vote.generation += 1

@@ -160,7 +160,7 @@ struct Salvage: InspectCommand {
       && original.findings.allSatisfy { $0.failure == nil }
     var end: LogIndex? = isExamined ? 0 : nil
     if let (inspection, view) = log {
-      try view.replay(
+      try view.read(
         onDamage: { damage in
           progress.clear()
           Output.printDiagnostic(damage.message)
