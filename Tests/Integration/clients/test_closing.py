@@ -108,7 +108,7 @@ def test_consumer_that_disconnects_behind_a_long_pipeline_takes_no_record(cluste
     node = cluster.start(size=1).leader()
     node.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
     with block(cluster, node, "tcp", b"XREADGROUP GROUP g c BLOCK 0 STREAMS s >\n") as consumer:
-        consumer.sendall(resp.encode("ECHO", BODY) * 12)
+        consumer.sendall(resp.encode(b"ECHO", BODY) * 12)
     cluster.wait_until(lambda: "blocked_clients:0\r" in node.call("INFO"), "the wait ends")
     node.call("XADD", "s", 1, "f", "v")
     assert node.call("XPENDING", "s", "g")[0] == 0

@@ -56,16 +56,16 @@ import Testing
     #expect(shell.keyspace.count == 2 && shell.keyspace.nextDeadline == nil)
   }
 
-  /// The relocation also enforces the stream's retention, which changes the stream.
+  /// The relocation also enforces the new default retention, which changes the stream.
   @Test mutating func relocationDoesNotBringBackAnExpiredStream() throws {
     _ = try shell.apply((1...7000).map { .command(Shell.arguments("SET \($0) v PXAT 90000")) })
-    _ = try shell.exec(["XADD s 1 f v", "XRETENTION SET s MAXAGE 50", "PEXPIREAT s 99000"])
+    _ = try shell.exec(["XADD s 1 f v", "XADD s 2 f v", "PEXPIREAT s 99000"])
     let relocation = shell.planRelocation(bytesMax: .max)[0]
-    for time in [100_000, 80_000] as [UInt64] {
-      shell.time = time
-      _ = try shell.apply([])
-    }
-    #expect(try shell.relocate(relocation) == 1)
+    shell.time = 100_000
+    _ = shell.run("XRETENTION SETDEFAULT MAXLEN 1")
+    shell.time = 80_000
+    _ = try shell.apply([])
+    #expect(try shell.relocate(relocation) == 2)
     #expect(shell.run("EXISTS s") == ":0")
   }
 

@@ -137,8 +137,8 @@ import Testing
     try client.writeInbound(ByteBuffer(string: "XREAD BLOCK 0 STREAMS s $\r\n"))
     for bytes in [2 << 20, 14 << 20] {
       try client.writeInbound(ByteBuffer(repeating: 10, count: bytes))
-      client.pipeline.read()
       cluster.advance(by: .seconds(1))
+      client.pipeline.read()
       #expect(socket.readCount == 1)
     }
   }

@@ -67,6 +67,15 @@ import Testing
     #expect(try clients.allSatisfy { try replies($0).hasPrefix(reply) })
   }
 
+  @Test func steadyFlowOfRetriesDoesNotPostponeTheFirst() {
+    var hasRetried = false
+    for _ in 0..<60 {
+      for _ in 0..<300 { cluster[follower].preparedRuntime.retryLater { hasRetried = true } }
+      cluster.advance(by: .milliseconds(10))
+    }
+    #expect(hasRetried)
+  }
+
   @Test func evictedConnectionAnswersTheInputThatWaitsForATurn() throws {
     let turns = cluster.host(of: follower).turns
     var isBusy = true

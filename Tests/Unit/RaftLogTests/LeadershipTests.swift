@@ -43,7 +43,9 @@ import Testing
 
     try cluster.restart(stopping[0])
     cluster.advance(by: .seconds(1))
-    try await cluster.run { try await cluster[staying].transferLeadership(to: stopping[0]) }
+    cluster.resign(staying)
+    cluster.advance(by: .seconds(5))
+    #expect(cluster[stopping[0]].preparedRuntime.leaderTerm != nil)
   }
 
   @Test func voterThatStopsDuringATransferPassesLeadershipOn() throws {

@@ -11,6 +11,8 @@ import DequeModule
 final class RetryQueue: @unchecked Sendable {
   /// The estimated time of the work that a resumed request causes outside of its turn.
   private static let requestTime = Duration.microseconds(10)
+  /// Without a limit, a steady flow of new requests could postpone a round forever.
+  private static let pauseMax = Duration.milliseconds(500)
 
   private let host: any NodeHost
   private let interval: Duration
@@ -44,9 +46,8 @@ final class RetryQueue: @unchecked Sendable {
   private func pause(since start: Duration) {
     host.execute(at: host.now + interval) { [self] in
       let count = requests.count
-      guard exchange(&isWoken, with: false) || host.now >= start + pausePerRequest * count else {
-        return pause(since: start)
-      }
+      let end = start + min(pausePerRequest * count, Self.pauseMax)
+      guard exchange(&isWoken, with: false) || host.now >= end else { return pause(since: start) }
       // The host must not retain itself through a turn that its shutdown abandons.
       host.turns.run(in: .waiting) { [weak self] in self?.resume(count) }
     }

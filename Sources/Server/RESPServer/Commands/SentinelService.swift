@@ -35,10 +35,6 @@ final class SentinelService: @unchecked Sendable {
     _ ticket: ConnectionStateMachine.Ticket, since start: Duration
   ) {
     guard client.isWaiting(for: ticket) else { return }
-    if case .subscribe = command {
-      subscribers.insert(client.id)
-      if !exchange(&isWatching, with: true) { watchLater() }
-    }
     let view = observe()
     guard command.needsMaster, view.master == nil, view.readiness.isReady,
       host.now < start + options.leaderTimeout
@@ -46,14 +42,17 @@ final class SentinelService: @unchecked Sendable {
     log.runtime.retryLater { [self] in execute(command, from: client, ticket, since: start) }
   }
 
+  func addSubscriber(_ client: ClientHandler) {
+    subscribers.insert(client.id)
+    if !exchange(&isWatching, with: true) { host.execute { [self] in watch() } }
+  }
+
   /// Looks up the master periodically for as long as there are subscribers.
-  private func watchLater() {
-    host.execute(at: host.now + Self.pollInterval) { [self] in
-      subscribers = subscribers.filter { clients[$0]?.subscriptions.isEmpty == false }
-      isWatching = !subscribers.isEmpty && !log.runtime.isStopped
-      _ = observe()
-      if isWatching { watchLater() }
-    }
+  private func watch() {
+    subscribers = subscribers.filter { clients[$0]?.subscriptions.isEmpty == false }
+    isWatching = !subscribers.isEmpty && !log.runtime.isStopped
+    _ = observe()
+    if isWatching { host.execute(at: host.now + Self.pollInterval) { [self] in watch() } }
   }
 
   /// Returns the current view, and announces it if its master is new.

@@ -378,8 +378,14 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private func startServerRequest(_ request: ServerRequest, _ ticket: ConnectionStateMachine.Ticket)
   {
     switch request {
+    case .sentinel(.subscribe(let confirmation)):
+      service.sentinel.addSubscriber(self)
+      finish(ticket, confirmation)
     case .sentinel(let command):
-      service.sentinel.execute(command, from: self, ticket, since: service.host.now)
+      // Checking the node's readiness can step the node, which a channel event must not do.
+      service.deliver { [self] in
+        service.sentinel.execute(command, from: self, ticket, since: service.host.now)
+      }
     case .clients(let subcommand): service.execute(subcommand, from: self, ticket)
     case .waitForReplicas(let count, let timeout):
       let deadline = timeout == 0 ? nil : service.host.now + .milliseconds(timeout)

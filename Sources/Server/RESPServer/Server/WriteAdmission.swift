@@ -101,6 +101,10 @@ final class WriteAdmission: @unchecked Sendable {
 
   /// Queues a write until there is another decision for it than `wait`.
   func wait(with batch: RequestBatch, for operation: ClientOperation) {
+    // Closed connections no longer pay for their batches. The first waiter defines `awaitedBytes`.
+    if waiters.count.nonzeroBitCount == 1, let first = waiters.first?.operation {
+      waiters.removeAll { $0.operation !== first && !$0.operation.isAwaited }
+    }
     waiters.append((batch, operation))
   }
 
