@@ -43,7 +43,7 @@ public struct LogView: Sendable {
   /// index may be unreadable.
   public private(set) var lastIndex: LogIndex
   /// Whether the log ends in damage of unknown extent.
-  var endsInDamage: Bool { segments.last?.endsInDamage == true }
+  package var endsInDamage: Bool { segments.last?.endsInDamage == true }
   private(set) var segments: [SegmentView]
   /// The scan of the active segment.
   private var active: SegmentScan?
@@ -150,7 +150,8 @@ public struct LogView: Sendable {
       from: from, to: to, onDamage: { try Self.report(addingDoubts(to: $0), to: onDamage) },
       into: visit)
     guard !doubts.isEmpty else { return }
-    let cause = confirmed.blockingFindings.compactMap(\.failure).first?.error
+    let failure = confirmed.blockingFindings.compactMap(\.failure).first
+    let cause = (failure ?? confirmed.evidence.watermark.failure)?.error
     let damage = LogError(
       cause == nil ? .corrupt : .storage, "\(directory.path): " + doubts.joined(separator: "; "),
       storageError: cause)

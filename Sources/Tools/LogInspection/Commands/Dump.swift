@@ -55,7 +55,8 @@ struct Dump: InspectCommand {
     }
     try report.flush()
     let first = max(range.indices.lowerBound, inspection.firstIndex)
-    let last = min(range.indices.upperBound, try inspection.view().lastIndex)
+    let view = try inspection.view()
+    let last = min(range.indices.upperBound, view.endsInDamage ? .max : view.lastIndex)
     return doubts.report(isComplete: first > last || currentCount > last - first)
   }
 
