@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from harness.embedded import EmbeddedNode, add_node, leader_of, start_cluster
-from harness.process import TIMEOUT, wait_until
+from harness.process import TIMEOUT, process_status, wait_until
 
 
 class Clients:
@@ -163,6 +163,14 @@ def execute(node, sql, rows=((),)):
         db.executemany(sql, rows)
 
 
+def create_database(node, jobs):
+    """Creates the database of an application that does not use raftlog yet."""
+    node.directory.mkdir()
+    columns = "id INTEGER PRIMARY KEY, task TEXT NOT NULL, completions INTEGER NOT NULL DEFAULT 0"
+    execute(node, f"CREATE TABLE job ({columns})")
+    execute(node, "INSERT INTO job VALUES (?, ?, ?)", jobs)
+
+
 @pytest.mark.slow
 def test_every_command_is_applied_once_and_the_databases_are_equal(examples, rounds, rng, seed):
     nodes = start_cluster(examples / "JobQueue", "--snapshot-entries", 25)
@@ -191,11 +199,8 @@ def test_every_command_is_applied_once_and_the_databases_are_equal(examples, rou
 def test_existing_database_is_replicated_and_upgraded(examples, rounds, rng, seed):
     old, options = {"JOBS_VERSION": 1}, ("--snapshot-entries", 200)
     founder = EmbeddedNode(examples / "JobQueue")
-    founder.directory.mkdir()
-    columns = "id INTEGER PRIMARY KEY, task TEXT NOT NULL, completions INTEGER NOT NULL DEFAULT 0"
     existing = [(id, f"old-{id}", 1) for id in range(1, 100_001)]
-    execute(founder, f"CREATE TABLE job ({columns})")
-    execute(founder, "INSERT INTO job VALUES (?, ?, ?)", existing)
+    create_database(founder, existing)
     founder.env = old
     founder.start(*options, "--members", founder.member)
     wait_for_copy(founder, "outgoing")
@@ -245,3 +250,31 @@ def test_existing_database_is_replicated_and_upgraded(examples, rounds, rng, see
     difference = f"differing [{victim.id}], unanswered []"
     wait_until(lambda: founder.ask("/verify") == difference, "the changed row is found")
     print(f"{len(clients.jobs)} jobs and {len(clients.retries)} retries")
+
+
+@pytest.mark.benchmark
+def test_comparing_a_large_database_barely_delays_writes(examples, capsys):
+    founder = EmbeddedNode(examples / "JobQueue")
+    create_database(founder, ((id, f"{id:1000}", 1) for id in range(1, 1_000_001)))
+    options = ("--snapshot-entries", 10**9)
+    nodes = [founder.start(*options, "--members", founder.member)]
+    for id in (2, 3):
+        nodes.append(add_node(nodes, id, *options))
+
+    def memory(field):
+        return [int(process_status(node.process.pid)[field].split()[0]) << 10 for node in nodes]
+
+    for node in nodes:
+        Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")  # Resets the peak.
+    before, delays = memory("VmRSS"), []
+    with ThreadPoolExecutor() as pool:
+        comparison = pool.submit(nodes[1].ask, "/verify")
+        while not comparison.done():
+            start = time.monotonic()
+            assert founder.ask(f"add {len(delays)} task").startswith("added job")
+            delays.append(time.monotonic() - start)
+    growth = max(peak - size for peak, size in zip(memory("VmHWM"), before))
+    with capsys.disabled():
+        print(f"\n{len(delays)} writes, at most {max(delays) * 1000:.0f} ms; {growth >> 20} MiB more")
+    assert comparison.result() == "differing [], unanswered []"
+    assert max(delays) < 0.1 and growth < 64 << 20
