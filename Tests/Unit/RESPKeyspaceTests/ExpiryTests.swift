@@ -203,7 +203,6 @@ import Testing
     #expect(try shell.exec(["INCR n"], options) == (isChange ? "*-1" : "*1 :1"))
   }
 
-  /// A version 1 snapshot lists the keys in an order that differs between replicas.
   @Test func watchOfAnExpiredKeyDoesNotDependOnTheOrderOfCreation() throws {
     let outcomes = try [Array(1000..<4000), (1000..<4000).reversed()].map { keys in
       var shell = Shell()

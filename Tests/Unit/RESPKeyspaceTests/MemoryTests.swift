@@ -78,20 +78,6 @@ import Testing
     #expect(keyspace.count == 0, "a second execution would have set the key")
   }
 
-  @Test func oversizedReplyInAnOldSnapshotIsDropped() throws {
-    let reply = Array("$2000000\r\n".utf8) + [UInt8](repeating: 7, count: 2_000_000) + [13, 10]
-    var record = ByteWriter(capacity: reply.count + 64)
-    record.u8(2)
-    // The last session ID and the clock, then the session's ID, sequence number and last use.
-    for value in [1, 2, 1, 5, 2] as [UInt64] { record.u64(value) }
-    record.u8(1)
-    record.u32(UInt32(reply.count))
-    record.bytes(reply.rawSpan)
-    var shell = Shell(keyspace: try Keyspace(restoring: [record.finish()]))
-    #expect(shell.run("RAFT SESSION 1 5 INCR n").hasPrefix("-REPLYDROPPED"))
-    #expect(shell.run("RAFT SESSION 1 6 INCR n") == ":1")
-  }
-
   @Test(arguments: ["GET k", "MGET k", "SET k x NX GET"])
   func repliesOfATransactionKeepFewCopiesOfAValue(_ read: String) throws {
     var (keyspace, replica) = (Keyspace(replyBytesMax: 100_000), Keyspace())

@@ -61,58 +61,21 @@ import Testing
     #expect(shell.keyspace.usedBytes == 0 && shell.keyspace.logUsage.liveBytes == 0)
   }
 
-  /// Records in the format from before streams were stored in the log. Stream `s` is in two parts.
-  private static func makeVersion1Records() -> [Bytes] {
-    func record(_ body: (inout ByteWriter) -> Void) -> Bytes {
-      var writer = ByteWriter(capacity: 256)
-      writer.u8(1)
-      body(&writer)
-      return writer.finish()
-    }
-    let first = record { writer in
-      writer.text("k")
-      writer.u8(0)
-      writer.text("value")
-      writer.streamPart("empty", lastID: 7, ids: [])
-      writer.streamPart("s", lastID: 2, ids: [1, 2])
-    }
-    return [first, record { $0.streamPart("s", lastID: 9, ids: [3]) }]
-  }
-
-  @Test mutating func version1StreamsAreImportedAndMovedToTheLog() throws {
-    shell.keyspace = try Keyspace(restoring: Self.makeVersion1Records())
-    shell.expect(
-      """
-      GET k
-      -> $5 value
-      XADD empty 7 n 7
-      -> -ERR The ID specified in XADD is equal or smaller than the target stream top item
-      XADD s 9-* n 9
-      -> $3 9-1
-      XDEL s 2
-      -> :1
-      """)
-    let expected = "*3 *2 $3 1-0 *2 $1 n $1 1 *2 $3 3-0 *2 $1 n $1 3 *2 $3 9-1 *2 $1 n $1 9"
-    for payload in shell.planRelocation(bytesMax: .max, entryBytes: 1) {
-      shell = try shell.restored()
-      #expect(shell.keyspace.hasImportedRecords && shell.run("XRANGE s - +") == expected)
-      #expect(try shell.relocate(payload) == 1)
-    }
-    #expect(!shell.keyspace.hasImportedRecords && shell.keyspace.logUsage.importedBodies.isEmpty)
-    shell = try shell.restored()
-    #expect(shell.run("XRANGE s - +") == expected)
+  @Test(arguments: [[1], [2], [4, 2]] as [[UInt8]])
+  func recordsOfEarlierFormatsAreRefused(record: [UInt8]) {
+    let error = #expect(throws: FormatError.self) { try Keyspace(restoring: [Bytes(record)]) }
+    #expect(error?.code == .unsupported)
   }
 
   /// A corrupt record is either rejected, or yields a keyspace on which every command works.
-  @Test(arguments: [false, true])
-  mutating func corruptRecordsDoNotTrap(isVersion1: Bool) throws {
+  @Test mutating func corruptRecordsDoNotTrap() throws {
     for line in [
       "SET k0 v PX 900", "SET k1 v", "DEL k1", "XADD s0 1 f v", "XADD s0 2 f v", "XADD s0 3 f v",
       "XRETENTION SET s0 MAXAGE 9", "XGROUP CREATE s0 g 0 ENTRIESREAD 0", "RAFT SESSION",
       "RAFT SESSION 1 1 XREADGROUP GROUP g c COUNT 2 STREAMS s0 >",
     ] { _ = shell.run(line) }
-    let records = isVersion1 ? Self.makeVersion1Records() : shell.keyspace.snapshotRecords
-    let lines = Self.templates.map { line(from: $0.replacing("%s", with: isVersion1 ? "s" : "s0")) }
+    let records = shell.keyspace.snapshotRecords
+    let lines = Self.templates.map { line(from: $0.replacing("%s", with: "s0")) }
     let transaction = try Transaction(
       time: 2000, requests: lines.map { .command(Shell.arguments($0)) }
     ).committed()
@@ -132,25 +95,5 @@ import Testing
       }
     }
     #expect(accepted > 50 && rejected > 200)
-  }
-}
-
-extension ByteWriter {
-  fileprivate mutating func text(_ text: String) {
-    u32(UInt32(text.utf8.count))
-    let bytes = Bytes(text)
-    self.bytes(bytes.span)
-  }
-
-  fileprivate mutating func streamPart(_ key: String, lastID: UInt64, ids: [UInt64]) {
-    text(key)
-    u8(1)
-    for value in [lastID, 0] { u64(value) }
-    u32(UInt32(ids.count))
-    for id in ids {
-      for value in [id, 0] { u64(value) }
-      u32(2)
-      for field in ["n", "\(id)"] { text(field) }
-    }
   }
 }

@@ -99,7 +99,7 @@ struct Shell {
   func planRelocation(bytesMax: Int, entryBytes: Int = .max) -> [Bytes] {
     (keyspace.planRelocation(bytesMax: bytesMax)?.split(bytesMax: entryBytes) ?? []).map { part in
       part.encoded(
-        bodies: part.records.map { body(at: $0.location, imported: part.importedBodies) })
+        bodies: part.records.map { body(at: $0.location) })
     }
   }
 
@@ -123,9 +123,9 @@ struct Shell {
     return Shell(keyspace: restored, time: time, log: log)
   }
 
-  func body(at location: RecordLocation, imported: [Bytes]) -> Bytes {
+  func body(at location: RecordLocation) -> Bytes {
     let (offset, size) = (Int(location.offset), Int(location.size))
-    return location.index == 0 ? imported[offset] : log[location.index]![offset..<offset + size]
+    return log[location.index]![offset..<offset + size]
   }
 
   /// Replaces the record lists in a reply with the records in `log`.
@@ -140,7 +140,7 @@ struct Shell {
     case .deferred(let part):
       let list = part.elements as! RecordList
       let records = IteratorSequence(list).map { id, location -> Reply in
-        let fields = location.map { Self.fields(body(at: $0, imported: list.importedBodies)) }
+        let fields = location.map { Self.fields(body(at: $0)) }
         return .array([.bulk(id.description), fields ?? .nullArray])
       }
       return list.isSingleRecord ? records[0] : .array(records)

@@ -21,10 +21,8 @@ struct ClaimTarget: Hashable, Sendable {
     idleMin <= 0 || now - delivery.time >= idleMin
   }
 
-  fileprivate func reply(_ claimed: [RecordList.Element], _ stream: RecordStream, _ usage: LogUsage)
-    -> Reply
-  {
-    returnsIDs ? .array(claimed.map(\.id.reply)) : RecordList(claimed, of: stream, usage).reply
+  fileprivate func reply(_ claimed: [RecordList.Element], _ stream: RecordStream) -> Reply {
+    returnsIDs ? .array(claimed.map(\.id.reply)) : RecordList(claimed, of: stream).reply
   }
 }
 
@@ -113,7 +111,7 @@ extension Keyspace {
     guard try hasGroup(target.group, in: target.key) else {
       throw .noKeyOrGroup(target.key, target.group)
     }
-    return try modifyGroup(target.group, in: target.key) { group, stream, usage in
+    return try modifyGroup(target.group, in: target.key) { group, stream in
       if claim.lastID > group.lastID { group.move(to: claim.lastID, readCount: group.readCount) }
       func isClaimable(_ previous: ConsumerGroup.Delivery?) -> Bool {
         previous.map { target.isIdle($0, at: now) } ?? claim.isForced
@@ -139,7 +137,7 @@ extension Keyspace {
           id, .init(consumer: consumer, time: claim.deliveryTime(at: now), count: count))
         claimed.append((id, location))
       }
-      return target.reply(claimed, stream, usage)
+      return target.reply(claimed, stream)
     }
   }
 
@@ -151,7 +149,7 @@ extension Keyspace {
     let limit = max(min(claim.count, deliveryBudget), 1)
     var attempts = 0
     defer { deliveryBudget -= attempts / AutoClaim.attemptsFactor }
-    return try modifyGroup(target.group, in: target.key) { group, stream, usage in
+    return try modifyGroup(target.group, in: target.key) { group, stream in
       var (claimed, deleted) = ([RecordList.Element](), [StreamID]())
       var (cursor, next) = (RecordIndex.Cursor(), StreamID.min)
       // Change the group only after the scan, whose iterator would force a copy of its pages.
@@ -176,7 +174,7 @@ extension Keyspace {
       }
       attempts = max(attempts, (claimed.count + deleted.count) * AutoClaim.attemptsFactor)
       return .array([
-        next.reply, target.reply(claimed, stream, usage), .array(deleted.map(\.reply)),
+        next.reply, target.reply(claimed, stream), .array(deleted.map(\.reply)),
       ])
     }
   }

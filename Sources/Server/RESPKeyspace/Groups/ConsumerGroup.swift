@@ -121,14 +121,14 @@ extension Keyspace {
 
   /// Modifies a group that exists, in place. Blocked readers are not checked.
   mutating func modifyGroup<T>(
-    _ name: MemberName, in key: [UInt8], _ body: (inout ConsumerGroup, RecordStream, LogUsage) -> T
+    _ name: MemberName, in key: [UInt8], _ body: (inout ConsumerGroup, RecordStream) -> T
   ) throws(CommandError) -> T {
     var hasChanged = false
     defer { if hasChanged { hasGroupChanged = true } }
-    return try modifyStream(key, wakesReaders: false) { stream, usage in
-      stream.modifyGroup(name) { [usage] group, stream in
+    return try modifyStream(key, wakesReaders: false) { stream, _ in
+      stream.modifyGroup(name) { group, stream in
         defer { hasChanged = exchange(&group.hasChanged, with: false) }
-        return body(&group, stream, usage)
+        return body(&group, stream)
       }!
     }
   }

@@ -117,19 +117,19 @@ extension Keyspace {
     case (_, false): throw .noGroup(name, in: key)
     case (.setID(let position), true):
       changedStreams?.insert(key, group: name)
-      return try modifyGroup(name, in: key) { group, stream, _ in
+      return try modifyGroup(name, in: key) { group, stream in
         let (id, readCount) = position.resolved(in: stream)
         group.move(to: id, readCount: readCount)
         return .ok
       }
     case (.createConsumer(let consumer), true):
-      return try modifyGroup(name, in: key) { group, _, _ in
+      return try modifyGroup(name, in: key) { group, _ in
         let isNew = group.consumers[consumer] == nil
         if isNew { group.touchConsumer(consumer, at: now) }
         return .flag(isNew)
       }
     case (.deleteConsumer(let consumer), true):
-      return try modifyGroup(name, in: key) { group, _, _ in .count(group.removeConsumer(consumer))
+      return try modifyGroup(name, in: key) { group, _ in .count(group.removeConsumer(consumer))
       }
     }
   }
@@ -139,7 +139,7 @@ extension Keyspace {
     throws(CommandError) -> Reply
   {
     guard try hasGroup(name, in: key) else { return .integer(0) }
-    return try modifyGroup(name, in: key) { group, _, _ in
+    return try modifyGroup(name, in: key) { group, _ in
       .count(ids.count { group.acknowledge($0) })
     }
   }

@@ -24,14 +24,14 @@ extension Keyspace {
       let (limit, now) = (max(min(read.count ?? .max, deliveryBudget), 1), clock)
       let list: RecordList
       if case .after(let id) = source.position {
-        list = try modifyGroup(consumer.group, in: source.key) { group, stream, usage in
+        list = try modifyGroup(consumer.group, in: source.key) { group, stream in
           let elements = group.redeliver(after: id, to: consumer.name, limit, bytesMax, stream, now)
-          return RecordList(elements, of: stream, usage)
+          return RecordList(elements, of: stream)
         }
       } else if undeliveredCount(in: source.key, group: consumer.group, limit: 1) == 1 {
-        list = try modifyGroup(consumer.group, in: source.key) { group, stream, usage in
+        list = try modifyGroup(consumer.group, in: source.key) { group, stream in
           let range = group.lastID.next! ... .max
-          let list = RecordList(stream, usage, in: range, limit: limit, bytesMax: max(bytesMax, 1))
+          let list = RecordList(stream, in: range, limit: limit, bytesMax: max(bytesMax, 1))
           group.deliver(list, to: consumer, stream, now)
           return list
         }

@@ -3,8 +3,7 @@ import RESPCodec
 
 /// Keys ordered by a time in milliseconds since the Unix epoch.
 ///
-/// The order decides which entry removes a key, and thus the outcome of `WATCH`. Ties are broken by
-/// key, because serial numbers differ between replicas that restored a version 1 snapshot.
+/// The order decides which entry removes a key, and thus the outcome of `WATCH`.
 struct DeadlineQueue: Sendable {
   private struct Position: Comparable {
     let time: Int64

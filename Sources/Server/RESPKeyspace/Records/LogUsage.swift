@@ -7,7 +7,7 @@ package import LogFormat
 /// The log is divided into extents by payload size, so the division is the same on all replicas
 /// although their segment files differ.
 ///
-/// Invariant: every extent has a live record, and every live record is in an extent or imported.
+/// Invariant: every extent has a live record, and every live record is in an extent.
 package struct LogUsage: Sendable {
   /// The entries from `firstIndex` up to the next extent.
   package struct Extent: Hashable, Sendable {
@@ -22,10 +22,6 @@ package struct LogUsage: Sendable {
   var tailBytes = 0
   /// An upper bound on the size that the live records would have in relocation entries.
   package private(set) var liveBytes = 0
-  /// The bodies of the records in a snapshot from before records were stored in the log. They stay
-  /// in memory until the last of them has been relocated or removed.
-  package internal(set) var importedBodies: [Bytes] = []
-  private(set) var importedCount = 0
   /// The position of the extent of the latest removal, which the next one usually shares.
   private var positionHint = 0
 
@@ -63,17 +59,13 @@ package struct LogUsage: Sendable {
   }
 
   mutating func remove(_ location: RecordLocation, key: [UInt8]) {
-    let bytes = Self.bytes(of: location, key: key)
-    guard location.index == 0 else { return remove(bytes, at: position(of: location.index)) }
-    liveBytes -= bytes
-    importedCount -= 1
-    if importedCount == 0 { importedBodies = [] }
+    remove(Self.bytes(of: location, key: key), at: position(of: location.index))
   }
 
   /// Removes the records of a chunk, without decoding them if they are all in one extent.
   mutating func remove(_ chunk: RecordChunk, key: [UInt8]) {
     let i = position(of: chunk.indexMin)
-    if i >= 0, i == position(of: chunk.indexMax) {
+    if i == position(of: chunk.indexMax) {
       remove(chunk.bodyBytes + chunk.count * (key.count + Self.recordOverheadBytes), at: i)
     } else {
       for record in chunk.records { remove(record.location, key: key) }
@@ -109,10 +101,6 @@ package struct LogUsage: Sendable {
   mutating func restore(_ location: RecordLocation, key: [UInt8]) -> Bool {
     let bytes = Self.bytes(of: location, key: key)
     liveBytes += bytes
-    guard location.index > 0 else {
-      importedCount += 1
-      return location.offset < importedBodies.count
-    }
     let i = position(of: location.index)
     if i >= 0 { table[i].liveBytes += bytes }
     return i >= 0

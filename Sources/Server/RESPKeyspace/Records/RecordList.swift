@@ -20,8 +20,6 @@ package struct RecordList: DeferredElements, IteratorProtocol {
   package private(set) var indexMin = LogIndex.max
   /// Whether the reply is the only record, instead of an array of records.
   package var isSingleRecord = false
-  /// The value of `LogUsage.importedBodies` that the locations refer to.
-  package let importedBodies: [Bytes]
 
   // The remaining records are those of `head`, `chunks` and `tail`, in that order.
   private var head: ArraySlice<Element> = []
@@ -29,22 +27,22 @@ package struct RecordList: DeferredElements, IteratorProtocol {
   private var tail: [Element] = []
   private var isReversed = false
 
-  init(_ elements: [Element], of stream: RecordStream, _ usage: LogUsage) {
-    self.init(elements, source: (stream.key, stream.serial), usage)
+  init(_ elements: [Element], of stream: RecordStream) {
+    self.init(elements, source: (stream.key, stream.serial))
   }
 
-  init(_ elements: [Element], source: (key: [UInt8], serial: UInt64), _ usage: LogUsage) {
-    (self.source, importedBodies, head) = (source, usage.importedBodies, elements[...])
+  init(_ elements: [Element], source: (key: [UInt8], serial: UInt64)) {
+    (self.source, head) = (source, elements[...])
     for element in elements { include(element.location) }
   }
 
   /// Selects up to `limit` records in `range`, and stops after the record with which their bodies
   /// reach `bytesMax`.
   init(
-    _ stream: RecordStream, _ usage: LogUsage, in range: ClosedRange<StreamID>, limit: Int = .max,
+    _ stream: RecordStream, in range: ClosedRange<StreamID>, limit: Int = .max,
     bytesMax: Int = .max, isReversed: Bool = false
   ) {
-    self.init([], of: stream, usage)
+    self.init([], of: stream)
     self.isReversed = isReversed
     let all = stream.records.chunks
     var i = stream.records.firstChunk(from: isReversed ? range.upperBound : range.lowerBound)
@@ -129,7 +127,7 @@ struct RecordReferences: DeferredElements {
     let index = stream?.serial == source.serial ? stream?.records : nil
     var cursor = RecordIndex.Cursor()
     let elements: [RecordList.Element] = ids.map { ($0, index?.location(of: $0, &cursor)) }
-    var list = RecordList(elements, source: source, keyspace.logUsage)
+    var list = RecordList(elements, source: source)
     list.isSingleRecord = isSingleRecord
     return list
   }

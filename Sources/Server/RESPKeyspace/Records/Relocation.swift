@@ -28,8 +28,6 @@ package struct Relocation: Sendable {
   fileprivate let appliedIndex: LogIndex
   fileprivate let keys: [[UInt8]]
   fileprivate var items: ArraySlice<Item>
-  /// The value of `LogUsage.importedBodies` that the locations refer to.
-  package let importedBodies: [Bytes]
 
   /// The most records in one entry. Each takes time on the event loop and on the state machine.
   private static let recordsMax = 4096
@@ -118,31 +116,22 @@ package struct CommittedRelocation: Sendable {
 }
 
 extension Keyspace {
-  /// Whether any record is still in memory, because it was imported from an old snapshot.
-  package var hasImportedRecords: Bool { logUsage.importedCount > 0 }
-
   /// Selects the records of the oldest extents, up to about `bytesMax` bytes but at least one
-  /// extent. Imported records come first. This visits every chunk of every stream.
+  /// extent. This visits every chunk of every stream.
   package func planRelocation(bytesMax: Int) -> Relocation? {
-    // The records before this index are selected.
-    var end: LogIndex = 1
-    if !hasImportedRecords {
-      var bytes = 0
-      let next = logUsage.extents.first { extent in
-        defer { bytes += extent.liveBytes }
-        return bytes > 0 && bytes + extent.liveBytes > bytesMax
-      }
-      end = next?.firstIndex ?? .max
+    var bytes = 0
+    let next = logUsage.extents.first { extent in
+      defer { bytes += extent.liveBytes }
+      return bytes > 0 && bytes + extent.liveBytes > bytesMax
     }
-    var (keys, items, bytes) = ([[UInt8]](), [Relocation.Item](), 0)
+    let end = next?.firstIndex ?? .max
+    var (keys, items) = ([[UInt8]](), [Relocation.Item]())
     for (_, key) in streamKeys.elements {
       guard case .stream(let stream)? = storedItem(key)?.value else { continue }
       for chunk in stream.records.chunks where chunk.indexMin < end {
-        if end == 1, bytes >= bytesMax { break }
         for record in chunk.records where record.location.index < end {
           if keys.last != key { keys.append(key) }
           items.append((keys.count - 1, record))
-          bytes += LogUsage.bytes(of: record.location, key: key)
         }
       }
     }
@@ -151,9 +140,7 @@ extension Keyspace {
       ($0.record.location.index, $0.record.location.offset)
         < ($1.record.location.index, $1.record.location.offset)
     }
-    return Relocation(
-      appliedIndex: appliedIndex, keys: keys, items: items[...],
-      importedBodies: logUsage.importedBodies)
+    return Relocation(appliedIndex: appliedIndex, keys: keys, items: items[...])
   }
 
   /// Applies the relocation entry at `index`, and returns the number of records that it moved.

@@ -4,9 +4,9 @@ package import LogFormat
 ///
 /// A body is the record's fields and values, each as a u32 length followed by the bytes.
 package struct RecordLocation: Hashable, Sendable {
-  /// The index of the entry, or 0 for a record in `LogUsage.importedBodies`.
+  /// The index of the entry.
   package var index: LogIndex
-  /// The offset in the entry's payload. For an imported record, it is the number of the body.
+  /// The offset in the entry's payload.
   package var offset: UInt32
   package var size: UInt32
 

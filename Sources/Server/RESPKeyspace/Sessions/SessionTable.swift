@@ -172,8 +172,7 @@ extension SessionTable {
     return chunk
   }
 
-  /// Decodes one chunk and adds its sessions to the table. The limits on replies apply, because
-  /// earlier versions wrote snapshots without them.
+  /// Decodes one chunk and adds its sessions to the table.
   ///
   /// - Parameters:
   ///   - chunk: A chunk produced by `encode(replies:_:)`.

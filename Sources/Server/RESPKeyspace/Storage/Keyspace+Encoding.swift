@@ -5,10 +5,6 @@ import RESPCodec
 
 /// The first byte of a record in the snapshot of a keyspace.
 enum SnapshotRecordKind: UInt8 {
-  /// Keys in the format from before streams were stored in the log. It is only read.
-  case legacyKeys = 1
-  /// Sessions with replies in RESP2. It is only read.
-  case legacySessions = 2
   /// A key and a part to append to its string. Values longer than 4 MiB are split in this way, so
   /// that writing and reading a snapshot does not copy them whole.
   case stringPart = 3
@@ -30,10 +26,8 @@ enum SnapshotElement: UInt8 {
   case header
   /// The first index of an extent.
   case extent
-  /// A string.
-  case importedBody
   /// A key and a string.
-  case string
+  case string = 3
   /// A key, the last ID, the highest deleted ID, the number of records ever added, the trim
   /// deadline and an optional policy.
   case stream
@@ -54,7 +48,6 @@ extension Keyspace {
   /// An upper bound on the size of a snapshot, apart from small session replies.
   package var snapshotBytesEstimate: Int {
     usedBytes - 200 * count + sessions.largeReplyBytes + 64 * sessions.count
-      + (hasImportedRecords ? logUsage.liveBytes : 0)
   }
 
   /// Encodes the keyspace and passes each record to `emit`. `KeyspaceDecoder` decodes the records.
@@ -110,7 +103,6 @@ extension Keyspace {
       }
     }
     for extent in logUsage.extents { try write(.extent) { $0.u64(extent.firstIndex) } }
-    for body in logUsage.importedBodies { try write(.importedBody) { $0.byteString(body.array) } }
     for (_, key) in keysBySerial.elements {
       let item = storedItem(key)!
       switch item.value {

@@ -30,7 +30,6 @@ package struct KeyspaceDecoder {
     let kind = try reader.u8()
     switch SnapshotRecordKind(rawValue: kind) {
     case .elements: while reader.remaining > 0 { try addElement(&reader) }
-    case .legacyKeys: while reader.remaining > 0 { try addLegacyKey(&reader) }
     case .stringPart:
       let (key, part) = (try reader.byteString(), try reader.byteString())
       try require(
@@ -41,14 +40,6 @@ package struct KeyspaceDecoder {
       try keyspace.sessions.load(record.extracting(1...)) { (bytes) throws(FormatError) in
         var reader = ByteReader(bytes)
         return try reader.cachedReply()
-      }
-    case .legacySessions:
-      try keyspace.sessions.load(record.extracting(1...)) { (bytes) throws(FormatError) in
-        var consumed = 0
-        guard let reply = try? Reply(decoding: bytes, consumed: &consumed),
-          consumed == bytes.byteCount
-        else { throw FormatError(.inconsistent, "stored session reply is not valid RESP") }
-        return reply
       }
     case nil: throw FormatError(.unsupported, "unsupported keyspace version \(kind)")
     }
@@ -83,7 +74,6 @@ package struct KeyspaceDecoder {
         current == nil && index > keyspace.logUsage.extents.last?.firstIndex ?? 0
           && index <= keyspace.appliedIndex, "extent out of order")
       keyspace.logUsage.appendExtent(at: index)
-    case .importedBody: keyspace.logUsage.importedBodies.append(Bytes(try reader.byteString()))
     case .string:
       try readKey(&reader)
       let text = try reader.byteString()
@@ -157,12 +147,7 @@ package struct KeyspaceDecoder {
 
   private mutating func readKey(_ reader: inout ByteReader) throws(FormatError) {
     let (key, serial) = (try reader.byteString(), try reader.counter())
-    try beginKey(key, serial: serial, version: try reader.counter(), deadline: try reader.time())
-  }
-
-  private mutating func beginKey(_ key: [UInt8], serial: UInt64, version: LogIndex, deadline: Int64)
-    throws(FormatError)
-  {
+    let (version, deadline) = (try reader.counter(), try reader.time())
     let previous = current?.item.serial ?? 0
     finishKey()
     try require(serial > previous && keyspace.storedItem(key) == nil, "duplicate key")
@@ -199,43 +184,6 @@ package struct KeyspaceDecoder {
       guard keepsStrings else { return }
     }
     keyspace.insert(item, key: key)
-  }
-
-  // MARK: Earlier format
-
-  /// Reads a key, a kind (u8) and a string (kind 0) or a part of a stream (kind 1). A part is the
-  /// last ID so far and a list of records, each an ID and a list of strings.
-  private mutating func addLegacyKey(_ reader: inout ByteReader) throws(FormatError) {
-    let (key, kind) = (try reader.byteString(), try reader.u8())
-    guard kind <= 1 else {
-      throw FormatError(.unsupported, "unknown value kind \(kind)", at: reader.offset - 1)
-    }
-    if kind == 0 || stream?.key != key {
-      let serial = (current?.item.serial ?? 0) + 1
-      try beginKey(key, serial: serial, version: 0, deadline: 0)
-      if kind == 1 { stream = RecordStream(key: key, serial: serial) }
-    }
-    guard kind == 1 else {
-      let text = try reader.byteString()
-      current?.item.value = .string(text)
-      return
-    }
-    let lastID = try reader.streamID()
-    try require(lastID >= stream!.lastID, "stream ID out of order")
-    stream?.lastID = lastID
-    for _ in 0..<(try reader.u32()) {
-      let (id, count) = (try reader.streamID(), try reader.u32())
-      var end = reader
-      for _ in 0..<count { try end.skip(Int(try end.u32())) }
-      let body = Bytes(copying: try reader.span(end.offset - reader.offset))
-      let number = UInt32(keyspace.logUsage.importedBodies.count)
-      keyspace.logUsage.importedBodies.append(body)
-      let record = StreamRecord(
-        id: id, location: RecordLocation(index: 0, offset: number, size: UInt32(body.count)))
-      try admit([record])
-      stream?.records.append(record)
-      stream?.addedCount += 1
-    }
   }
 }
 

@@ -44,7 +44,7 @@ extension Keyspace {
     // The chunks at the ends of the range are decoded, and those in between are only shared.
     let (decodingSteps, recordsPerStep) = (8, 4 * RecordChunk.countMax)
     let list = RecordList(
-      stream, logUsage, in: range, limit: min(limit, budget.elementsMax(perStep: recordsPerStep)),
+      stream, in: range, limit: min(limit, budget.elementsMax(perStep: recordsPerStep)),
       bytesMax: bytesMax, isReversed: isReversed)
     try budget.spend(steps: decodingSteps + list.count / recordsPerStep)
     budget.bytes -= list.estimatedSize

@@ -98,7 +98,6 @@ final class LogCleaner: @unchecked Sendable {
   }
 
   private func bytesToRelocate(from keyspace: Keyspace, in space: LogSpace) -> Int? {
-    guard !keyspace.hasImportedRecords else { return policy.planBytes }
     let extents = keyspace.logUsage.extents.map { ($0.firstIndex, $0.liveBytes) }
     return policy.bytesToRelocate(of: extents, in: space).map { min($0, policy.planBytes) }
   }
@@ -107,8 +106,7 @@ final class LogCleaner: @unchecked Sendable {
   private func load(_ steps: ArraySlice<Relocation>, in term: Term) {
     guard let step = steps.first else { return check() }
     let start = host.now
-    loader.load(step.records.map(\.location), importedBodies: step.importedBodies) {
-      [self] result in
+    loader.load(step.records.map(\.location)) { [self] result in
       switch result {
       case .success(let bodies): propose(steps, bodies: bodies, in: term, startedAt: start)
       case .failure(let error): fail(error, isCausedByRecords: error.code == .storage)

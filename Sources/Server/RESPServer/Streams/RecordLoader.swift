@@ -22,12 +22,10 @@ final class RecordLoader: @unchecked Sendable {
     let completion: Completion
     var isWanted = { true }
 
-    init(_ locations: [RecordLocation], _ imported: [Bytes], _ completion: @escaping Completion) {
+    init(_ locations: [RecordLocation], _ completion: @escaping Completion) {
       (self.locations, self.completion) = (locations, completion)
-      bodies = locations.map { $0.index == 0 ? imported[Int($0.offset)] : Bytes() }
-      var order = locations.indices.filter { locations[$0].index > 0 }
-      order.sort { locations[$0].index < locations[$1].index }
-      missing = order[...]
+      bodies = Array(repeating: Bytes(), count: locations.count)
+      missing = locations.indices.sorted { locations[$0].index < locations[$1].index }[...]
     }
   }
 
@@ -54,10 +52,10 @@ final class RecordLoader: @unchecked Sendable {
   /// from a peer, and fails if that does not happen. It ends without `completion` if it has to wait
   /// and is no longer wanted.
   func load(
-    _ locations: [RecordLocation], importedBodies: [Bytes],
-    isWanted: @escaping () -> Bool = { true }, _ completion: @escaping Completion
+    _ locations: [RecordLocation], isWanted: @escaping () -> Bool = { true },
+    _ completion: @escaping Completion
   ) {
-    let load = Load(locations, importedBodies, completion)
+    let load = Load(locations, completion)
     let original = (load.bodies, load.missing)
     guard !advance(load) else { return }
     // A waiting load must not keep pages in memory after the cache has evicted them.

@@ -18,7 +18,6 @@ final class StreamedReply: @unchecked Sendable {
   /// The records of the next part. Each is preceded by `frame` up to its offset.
   private var part: [(offset: Int, record: RecordList.Element)] = []
   private var partBodyBytes = 0
-  private var importedBodies: [Bytes] = []
   private let version: ProtocolVersion
   let estimatedSize: Int
   /// Whether a part has been produced, after which an error can no longer replace the reply.
@@ -50,7 +49,6 @@ final class StreamedReply: @unchecked Sendable {
     while !lists.isEmpty, !isPartFull, lists[0].offset <= frameOffset + Self.partBytes {
       let offset = lists[0].offset
       var list = lists.removeFirst().records
-      if !list.importedBodies.isEmpty { importedBodies = list.importedBodies }
       while let record = list.next() {
         part.append((offset, record))
         partBodyBytes += Int(record.location?.size ?? 0)
@@ -80,7 +78,7 @@ final class StreamedReply: @unchecked Sendable {
     _ completion: @escaping RecordLoader.Completion
   ) {
     let locations = part.compactMap(\.record.location)
-    loader.load(locations, importedBodies: importedBodies, isWanted: isWanted, completion)
+    loader.load(locations, isWanted: isWanted, completion)
   }
 
   /// Encodes the prepared part in one or more pieces, given the result of `loadPart`.
