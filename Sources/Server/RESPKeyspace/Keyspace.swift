@@ -78,6 +78,9 @@ package struct Keyspace: Sendable {
   package var changedStreams: StreamChanges?
   /// The number of records that the current request may still deliver to consumers.
   var deliveryBudget = 0
+  /// The size of the replies that the current entry has cached, and the records that its claims
+  /// have scanned.
+  var entryWork = (cachedBytes: 0, scannedRecords: 0)
   /// The number of keys that the current entry may still expire or sweep.
   var expirationBudget = 0
   /// Whether a consumer group has changed since this property was last cleared.

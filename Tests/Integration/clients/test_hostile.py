@@ -119,6 +119,24 @@ def unread_replies(cluster, rng):
             assert_writable(cluster)
 
 
+def unread_tiny_replies(cluster, rng):
+    """Each GET ends a write to the socket, and the ECHO sets the capacity of its buffer."""
+    with Connection(cluster[1].client_port) as client:
+        client.send(b"READONLY\r\n" + encode(b"ECHO", b"x" * 3_000_000) * 2)
+        client.send(b"GET a\r\n" + encode(b"ECHO", b"x" * 900))
+        client.send(b"GET a\r\nPING\r\n" * 250_000 + b"SET done 1\r\nQUIT\r\n")
+        wait_until(lambda: cluster[1].try_call("GET", "done") == "1", "the pipeline has run")
+        assert client.read_until_closed().endswith(b"$-1\r\n+PONG\r\n" * 250_000 + b"+OK\r\n" * 2)
+
+
+def partial_requests_after_large_ones(cluster, rng):
+    with contextlib.ExitStack() as stack:
+        for _ in range(90):
+            client = stack.enter_context(Connection(cluster[1].client_port))
+            client.send(encode(b"EXISTS", b"x" * 4_000_000) + b"*")
+            assert client.read_reply()
+
+
 def flood(cluster, port, start, data, count, wait=assert_writable):
     """Sends `start`, and then `data` repeatedly, on `count` connections that never read."""
     with contextlib.ExitStack() as stack:
@@ -159,6 +177,7 @@ ATTACKS = [
     oversized_peer_frames,
     idle_and_slow_connections,
     unread_replies,
+    partial_requests_after_large_ones,
     unread_http_responses,
     endless_http_requests,
     empty_requests,
@@ -171,7 +190,12 @@ def all_attacks(cluster, rng):
 
 
 @pytest.mark.parametrize(
-    "attack", [*ATTACKS, pytest.param(all_attacks, marks=pytest.mark.extended)]
+    "attack",
+    [
+        *ATTACKS,
+        pytest.param(unread_tiny_replies, marks=pytest.mark.slow),
+        pytest.param(all_attacks, marks=pytest.mark.extended),
+    ],
 )
 def test_cluster_withstands_attack_in_bounded_memory(cluster, rng, attack):
     attack(cluster.start(), rng)

@@ -78,7 +78,7 @@ import Testing
     #expect(keyspace.count == 0, "a second execution would have set the key")
   }
 
-  @Test(arguments: ["GET k", "MGET k", "SET k x NX GET"])
+  @Test(arguments: ["GET k", "MGET k", "SET k x NX GET", "SET k x IFEQ no GET", "GETEX k"])
   func repliesOfATransactionKeepFewCopiesOfAValue(_ read: String) throws {
     var (keyspace, replica) = (Keyspace(replyBytesMax: 100_000), Keyspace())
     let requests =
@@ -89,6 +89,28 @@ import Testing
     #expect(replies.last == .integer(30_100))
     try run(requests, on: &replica)
     #expect(keyspace.snapshotRecords == replica.snapshotRecords)
+  }
+
+  @Test func oneEntryCachesALimitedAmountOfReplies() throws {
+    var keyspace = Keyspace()
+    let requests = (1...100).map { command("RAFT SESSION 1 \($0) GETEX k") }
+    try run([command("RAFT SESSION"), command("SET k", valueBytes: 1_000_000)], on: &keyspace)
+    try run(requests, on: &keyspace)
+    let next = command("RAFT SESSION 1 101 GETEX k")
+    let replies = try run([requests[99], next, next], on: &keyspace)
+    #expect(replies.map { $0.estimatedSize > 1_000_000 } == [false, true, true])
+  }
+
+  @Test func readsWithShortRepliesPayForTheirWork() throws {
+    var keyspace = Keyspace(replyBytesMax: 100_000)
+    let consumers = (0..<1000).map { "XGROUP CREATECONSUMER s g \($0)" }
+    let setup = ["XADD s 1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"]
+    try run((setup + consumers).map { command($0) }, on: &keyspace)
+    var text = ""
+    keyspace.execute([.exec(Array(repeating: Shell.arguments("XPENDING s g"), count: 10))]) {
+      text = Shell.text($0)
+    }
+    #expect(text.hasPrefix("*10 *4") && text.hasSuffix("read less data per transaction"))
   }
 
   @Test func detachedRepliesRetainOnlyTheValuesThatTheyRead() throws {
@@ -134,4 +156,5 @@ import Testing
     let isEqual = try restoredCopy(of: keyspace).replies(to: reads) == keyspace.replies(to: reads)
     #expect(isEqual)
   }
+
 }

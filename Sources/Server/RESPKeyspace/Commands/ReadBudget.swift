@@ -3,7 +3,7 @@
 /// Work is counted in steps of up to about a microsecond, such as examining one key or pending
 /// record, or encoding 4 KiB. The count depends only on the keyspace and the commands.
 struct ReadBudget {
-  /// The allowance for replies. Scans use it up too, which ends a series without a step limit.
+  /// The allowance for replies. Steps use it up too, which ends a series without a step limit.
   var bytes: Int
   /// Negative once a read has run out of steps.
   var steps = Int.max
@@ -11,6 +11,8 @@ struct ReadBudget {
   /// The steps for the reads in one log entry, which cannot leave the state machine. Each write
   /// adds one. It is a constant, because replicas must cache the same replies for sessions.
   static let entrySteps = 32_768
+  /// A read costs at least this many bytes per step.
+  static let stepBytes = 16
 
   mutating func spend(steps count: Int) throws(CommandError) {
     steps -= count

@@ -98,8 +98,11 @@ extension Keyspace {
 
   /// Executes a read and charges it to `budget`. If the budget does not last, the reply is an error.
   func execute(_ command: ReadCommand, _ budget: inout ReadBudget) -> Reply {
-    let bytes = budget.bytes
+    let (bytes, steps) = (budget.bytes, budget.steps)
     guard bytes > 0 else { return budgetExceededReply }
+    defer {
+      budget.bytes = min(budget.bytes, bytes - (steps - budget.steps) * ReadBudget.stepBytes)
+    }
     do throws(CommandError) {
       try budget.spend(steps: command.lookupSteps)
       let reply = try evaluate(command, &budget)

@@ -71,10 +71,11 @@ extension WriteCommand {
     }
   }
 
-  /// Whether a bulk reply to the command is a value that stays in the keyspace, as for a read.
+  /// Whether a bulk reply to the command is a value that may stay in the keyspace, as for a read.
   var repliesWithStoredValue: Bool {
     switch self {
-    case .set(_, _, let options): options.returnsOldValue && options.condition == .absent
+    case .set(_, _, let options):
+      options.returnsOldValue && options.condition != .always && options.condition != .present
     case .getAndExpire: true
     case .session(.perform(let write, _)): write.repliesWithStoredValue
     default: false

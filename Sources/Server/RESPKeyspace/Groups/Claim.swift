@@ -34,7 +34,7 @@ package struct Claim: Hashable, Sendable {
   }
 
   private(set) var target: ClaimTarget
-  private(set) var ids: [StreamID] = []
+  package private(set) var ids: [StreamID] = []
   fileprivate var time = DeliveryTime.idle(0)
   fileprivate var deliveryCount: Int64?
   /// Whether to claim records that are not pending.
@@ -86,6 +86,9 @@ package struct AutoClaim: Hashable, Sendable {
 
   /// The number of pending records to examine for each one that may be claimed.
   fileprivate static let attemptsFactor = 10
+  /// Finding scattered pending records decodes the records between them. After this many in one
+  /// entry, a scan returns its cursor early.
+  fileprivate static let scannedRecordsMax = 1 << 20
 
   init(_ arguments: inout Arguments) throws(CommandError) {
     target = try ClaimTarget(&arguments, command: "XAUTOCLAIM")
@@ -147,14 +150,19 @@ extension Keyspace {
       throw .noKeyOrGroup(target.key, target.group)
     }
     let limit = max(min(claim.count, deliveryBudget), 1)
-    var attempts = 0
-    defer { deliveryBudget -= attempts / AutoClaim.attemptsFactor }
+    let decodedMax = max(AutoClaim.scannedRecordsMax - entryWork.scannedRecords, 1)
+    var (attempts, cursor) = (0, RecordIndex.Cursor())
+    defer {
+      deliveryBudget -= attempts / AutoClaim.attemptsFactor
+      entryWork.scannedRecords += cursor.decodedCount
+    }
     return try modifyGroup(target.group, in: target.key) { group, stream in
       var (claimed, deleted) = ([RecordList.Element](), [StreamID]())
-      var (cursor, next) = (RecordIndex.Cursor(), StreamID.min)
+      var next = StreamID.min
       // Change the group only after the scan, whose iterator would force a copy of its pages.
       for (id, previous) in group.pending.ascending(from: claim.start) {
-        guard attempts < limit * AutoClaim.attemptsFactor, claimed.count + deleted.count < limit
+        guard attempts < limit * AutoClaim.attemptsFactor, claimed.count + deleted.count < limit,
+          cursor.decodedCount < decodedMax
         else {
           next = id
           break

@@ -66,7 +66,6 @@ extension Keyspace {
       let idle = max(now - delivery.time, 0)
       return .array([id.reply, delivery.consumer.reply, .integer(idle), .integer(delivery.count)])
     }
-    budget.bytes -= 16 * examined
     try budget.spend(steps: examined)
     return reply
   }

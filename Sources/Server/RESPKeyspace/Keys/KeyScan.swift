@@ -14,7 +14,8 @@ package struct KeyScan: Hashable, Sendable {
   init(keysMatching pattern: [UInt8]) { self.pattern = pattern }
 
   init(_ arguments: inout Arguments) throws(CommandError) {
-    guard let cursor = UInt64(String(decoding: arguments.next(), as: UTF8.self)) else {
+    let text = arguments.next()
+    guard let cursor = UInt64(text.quoted), text.count <= StreamID.digitsMax else {
       throw CommandError("ERR invalid cursor")
     }
     (self.cursor, count) = (cursor, 10)

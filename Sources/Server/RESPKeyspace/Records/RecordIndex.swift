@@ -24,6 +24,8 @@ struct RecordIndex: Sendable {
     fileprivate var range: ClosedRange<StreamID>?
     fileprivate var record: StreamRecord?
     fileprivate var rest: RecordChunk.Records?
+    /// The number of records that the lookups have decoded.
+    fileprivate(set) var decodedCount = 0
   }
 
   /// Looks up a record. Lookups of ascending IDs with the same cursor decode each chunk only once.
@@ -31,10 +33,13 @@ struct RecordIndex: Sendable {
     if cursor.range?.contains(id) != true {
       let i = firstChunk(from: id)
       guard i < chunks.count else { return nil }
-      cursor = Cursor(range: id...chunks[i].last.id, record: nil, rest: chunks[i].records)
+      (cursor.range, cursor.record, cursor.rest) = (id...chunks[i].last.id, nil, chunks[i].records)
     }
     cursor.range = id...cursor.range!.upperBound
-    while cursor.record.map({ $0.id < id }) ?? true { cursor.record = cursor.rest!.next()! }
+    while cursor.record.map({ $0.id < id }) ?? true {
+      cursor.record = cursor.rest!.next()!
+      cursor.decodedCount += 1
+    }
     return cursor.record!.id == id ? cursor.record!.location : nil
   }
 

@@ -67,8 +67,11 @@ extension Keyspace {
     reply.forEachDeferred {
       bytes += (($0 as? RecordList)?.count ?? 0) * MemoryLayout<StreamID>.size
     }
+    // A cached value makes the next `APPEND` copy it, so one entry must not cache without limit.
+    let size = reply.estimatedSize
+    entryWork.cachedBytes += min(size, SessionTable<Reply>.replyBytesMax)
     let cached =
-      bytes > SessionTable<Reply>.replyBytesMax
+      bytes > SessionTable<Reply>.replyBytesMax || size > 256 && entryWork.cachedBytes > 64 << 20
       ? nil : reply.replacingDeferred { ($0 as? RecordList).map(RecordReferences.init) ?? $0 }
     sessions.record(request.number, in: request.session, reply: cached)
   }

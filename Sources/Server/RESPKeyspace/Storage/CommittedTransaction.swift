@@ -64,6 +64,12 @@ extension ByteReader {
 }
 
 extension Keyspace {
+  fileprivate var droppedReply: Reply {
+    .error(
+      "REPLYDROPPED the request was executed, but the replies of its pipeline exceed "
+        + "\(replyBytesMax) bytes; read less data per pipeline")
+  }
+
   /// Returns whether a transaction is worth the last free space of a disk. It is if a snapshot can
   /// reclaim that space, or if it releases the start of the log or deletes at least 256 KiB.
   package func justifiesScarceSpace(_ payload: Bytes) -> Bool {
@@ -87,6 +93,7 @@ extension Keyspace {
     _ transaction: consuming CommittedTransaction, at index: LogIndex, isAwaited: Bool = true
   ) -> [PendingReply] {
     appliedIndex = index
+    defer { entryWork = (0, 0) }
     advanceClock(to: Int64(clamping: transaction.time))
     let payloadBytes = transaction.payloadBytes
     var run = TransactionRun(consume transaction, isAwaited: isAwaited, budget: replyBytesMax)
@@ -209,9 +216,7 @@ private struct TransactionRun {
       retriedBytes += reply.estimatedSize
     }
     guard budget.bytes > 0 || reply.estimatedSize <= 256 else {
-      return .error(
-        "REPLYDROPPED the request was executed, but the replies of its pipeline exceed "
-          + "\(keyspace.replyBytesMax) bytes; read less data per pipeline")
+      return keyspace.droppedReply
     }
     let resolved = keyspace.resolve(cached: reply)
     budget.bytes -= resolved.estimatedSize
@@ -228,7 +233,7 @@ private struct TransactionRun {
     // A failed `SET NX GET` changed nothing, and its reply makes the next `APPEND` copy the value.
     // It therefore shares the budget of the reads.
     guard isRead, case .bulk = reply else { return reply }
-    guard budget.bytes > 0 else { return keyspace.budgetExceededReply }
+    guard budget.bytes > 0 else { return keyspace.droppedReply }
     budget.bytes -= reply.estimatedSize
     return reply
   }

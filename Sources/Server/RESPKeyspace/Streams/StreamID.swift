@@ -79,7 +79,11 @@ extension StreamID {
 
   var reply: Reply { .bulk(description) }
 
+  /// The longest number, including leading zeros.
+  static let digitsMax = 127
+
   static func parseComponent(_ text: ArraySlice<UInt8>) -> UInt64? {
+    guard text.count <= digitsMax else { return nil }
     var value: UInt64 = 0
     for byte in text {
       let digit = UInt64(byte &- UInt8(ascii: "0"))

@@ -53,6 +53,7 @@ struct QueuedTransaction {
     try check(memoryBytes, bytesMax, "bytes")
     try check(count, Self.countMax, "commands")
     try check(demand.deliveryCount, StreamRead.sourcesMax, "group reads and claims")
+    try check(demand.lookupCount, Self.countMax, "IDs in XCLAIM and XDEL")
   }
 
   /// Makes a session cover the transaction. Every replica must then record its reply.

@@ -21,9 +21,9 @@ struct RequestInbox {
   /// The approximate memory used by the inbox, in bytes.
   var memoryBytes: Int {
     guard case .request(let arguments)? = pendingItem else {
-      return input.readableBytes + parser.memoryBytes
+      return input.writerIndex + parser.memoryBytes
     }
-    return input.readableBytes + parser.memoryBytes + arguments.memoryBytes
+    return input.writerIndex + parser.memoryBytes + arguments.memoryBytes
   }
 
   mutating func setLimits(requestBytes: Int, arguments: Int) {
@@ -51,7 +51,12 @@ struct RequestInbox {
     defer {
       self.input.moveReaderIndex(forwardBy: consumed)
       // Release the empty buffer so that the channel can reuse its storage for the next read.
-      if self.input.readableBytes == 0 { self.input = ByteBuffer() }
+      if self.input.readableBytes == 0 {
+        self.input = ByteBuffer()
+      } else if self.input.storageCapacity > 4 * self.input.readableBytes + 4096 {
+        // The start of the next request must not keep the memory of a large one.
+        self.input = ByteBuffer(bytes: self.input.readableBytesView)
+      }
     }
     let input = input
     do throws(ProtocolError) {

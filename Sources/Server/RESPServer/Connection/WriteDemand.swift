@@ -8,6 +8,8 @@ struct WriteDemand {
   private(set) var deliveryCount = 0
   /// The memory that those deliveries can add to the keyspace. It also stands for their work.
   private(set) var deliveryBytes = 0
+  /// The number of records that the commands look up by ID.
+  private(set) var lookupCount = 0
 
   mutating func add(_ write: WriteCommand) {
     canGrow = canGrow || write.canGrow
@@ -19,7 +21,10 @@ struct WriteDemand {
     case .autoClaim(let claim):
       deliveryCount += 1
       deliveryBytes += claim.growthBytesMax
-    case .claim: deliveryCount += 1
+    case .claim(let claim):
+      deliveryCount += 1
+      lookupCount += claim.ids.count
+    case .deleteRecords(_, let ids): lookupCount += ids.count
     default: break
     }
   }

@@ -39,6 +39,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// The size of the channel's write buffer when it was last sampled.
   private var sampledWriteBufferBytes = 0
   private var bytesWrittenSinceSample = 0
+  private var sentBytes = 0
+  /// The small replies that wait while the socket is full. The channel limits only the bytes of its
+  /// writes, but each write also takes hundreds of bytes of memory.
+  private var coalesced: ByteBuffer?
   private var sampleTimer: ClientTimers.Timer?
   /// The bytes currently charged to this client in the shared memory budget.
   private(set) var chargedBytes = 0
@@ -87,6 +91,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private static let streamedBytesMax = 1 << 20
   /// The number of bytes that may be written before the write buffer is sampled again.
   private static let sampleIntervalBytes = 4 << 10
+  private static let coalescedBytesMax = 8 << 10
+  /// The unread replies that a client may have before it authenticates.
+  private static let unauthenticatedBytesMax = 16 << 10
 
   init(_ id: UInt64, _ service: ClientService) {
     self.id = id
@@ -162,17 +169,14 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   func channelWritabilityChanged(context: ChannelHandlerContext) {
     isWritable = context.channel.isWritable
-    guard !connection.isClosed else { return }
-    guard isWritable else { return checkWriteProgress(previousBytes: .max) }
-    if pausedReply == nil { service.timers.cancel(&writeStallTimer) }
-    process()
+    if isWritable, !connection.isClosed { process() }
   }
 
-  /// Schedules another check if fewer than `previousBytes` wait for the client. Otherwise
+  /// Schedules another check if the client has received more than `previousBytes`. Otherwise
   /// disconnects it. A client that keeps reading can therefore take any time.
-  private func checkWriteProgress(previousBytes: Int) {
-    let currentBytes = undeliveredBytes
-    guard currentBytes < previousBytes else { return disconnect("client is not reading replies") }
+  private func checkWriteProgress(previousBytes: Int = .min) {
+    let currentBytes = sentBytes - (coalesced?.readableBytes ?? 0) - undeliveredBytes
+    guard currentBytes > previousBytes else { return disconnect("client is not reading replies") }
     service.timers.set(&writeStallTimer, in: Self.slowClientTimeout) { [self] in
       checkWriteProgress(previousBytes: currentBytes)
     }
@@ -264,11 +268,32 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   private func send(_ chunk: consuming ByteBuffer) {
     guard let context else { return }
-    bytesWrittenSinceSample += chunk.readableBytes
+    bytesWrittenSinceSample += chunk.capacity
+    sentBytes += chunk.readableBytes
     service.clients.traffic.outputBytes += chunk.readableBytes
-    // Flushing can reenter this handler.
-    context.writeAndFlush(wrapOutboundOut(copy chunk), promise: nil)
+    if sampledWriteBufferBytes > 0, coalesced == nil { coalesceUntilDrained(context) }
+    if coalesced != nil, chunk.readableBytes < Self.coalescedBytesMax {
+      coalesced!.writeImmutableBuffer(chunk)
+      if coalesced!.readableBytes >= Self.coalescedBytesMax { flushCoalesced() }
+    } else {
+      flushCoalesced()
+      // Flushing can reenter this handler.
+      context.writeAndFlush(wrapOutboundOut(copy chunk), promise: nil)
+    }
     connection.reuse(chunk)
+  }
+
+  private func coalesceUntilDrained(_ context: ChannelHandlerContext) {
+    coalesced = ByteBuffer()
+    context.writeAndFlush(wrapOutboundOut(ByteBuffer())).whenComplete { [self] _ in
+      flushCoalesced(leaving: nil)
+    }
+  }
+
+  private func flushCoalesced(leaving next: @autoclosure () -> ByteBuffer? = ByteBuffer()) {
+    guard coalesced != nil, let bytes = exchange(&coalesced, with: next()), bytes.readableBytes > 0
+    else { return }
+    context?.writeAndFlush(wrapOutboundOut(bytes), promise: nil)
   }
 
   func isWaiting(for ticket: ConnectionStateMachine.Ticket) -> Bool {
@@ -326,7 +351,6 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       let context
     else { return loadPart(of: reply) }
     pausedReply = reply
-    checkWriteProgress(previousBytes: .max)
     context.writeAndFlush(wrapOutboundOut(ByteBuffer())).whenComplete { [self] _ in
       service.turns.run(in: .clients) { [self] in if pausedReply === reply { resumeReply() } }
     }
@@ -334,7 +358,6 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   private func resumeReply() {
     guard let reply = pausedReply.take() else { return }
-    if isWritable { service.timers.cancel(&writeStallTimer) }
     loadPart(of: reply)
   }
 
@@ -537,7 +560,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// Closes the connection once the channel has flushed its write buffer.
   private func closeGracefully() {
     guard let context else { return }
-    checkWriteProgress(previousBytes: .max)
+    flushCoalesced()
+    checkWriteProgress()
     // Half-close if the client may still be sending. A full close with unread input resets the
     // connection, which discards undelivered replies.
     flushAndClose(context, mode: isInputClosed ? .all : .output)
@@ -576,6 +600,14 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     // last sample and few bytes have been written since.
     if sampledWriteBufferBytes > 0 || bytesWrittenSinceSample >= Self.sampleIntervalBytes {
       (sampledWriteBufferBytes, bytesWrittenSinceSample) = (writeBufferBytes, 0)
+      guard
+        sampledWriteBufferBytes <= Self.unauthenticatedBytesMax || connection.client.isAuthenticated
+      else { return disconnect("unauthenticated client is not reading replies") }
+      if sampledWriteBufferBytes == 0 {
+        service.timers.cancel(&writeStallTimer)
+      } else if writeStallTimer == nil {
+        checkWriteProgress()
+      }
     }
     // No event reports that the write buffer has drained, and an idle client must not stay charged.
     if sampledWriteBufferBytes > 0, sampleTimer == nil {
