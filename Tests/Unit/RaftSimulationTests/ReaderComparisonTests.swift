@@ -22,7 +22,7 @@ private struct ReplacedLog {
   private(set) var entries: [ReaderOracle.Fingerprint] = []
   private(set) var faults: [Fault] = []
 
-  init(isMember: Bool) throws {
+  init(isMember: Bool, firstIndex: LogIndex = 1) throws {
     var options = EngineOptions()
     // Leave space for six frames besides the header, a sync marker and the footer.
     options.segmentBytes = 9 * Layout.page
@@ -55,13 +55,15 @@ private struct ReplacedLog {
       }
       while try driver.runNextJob(of: &engine) {}
     }
+    if firstIndex > 1 { _ = try engine.compact(through: firstIndex - 1) }
+    entries.removeFirst(Int(firstIndex) - 1)
     _ = try engine.close()
     while try driver.runNextJob(of: &engine) {}
     image.files = try disk.list().map {
       ($0.name, disk.state.inodes[disk.state.entries[$0.name]!].content)
     }
     let segments = try DirectoryEvidence.collect(disk).segments.map(\.record)
-    try #require(segments.count { $0.seal != nil } >= 2)
+    try #require(segments.count { $0.seal != nil } >= 2 || firstIndex > 1)
     for (number, record) in segments.enumerated() { try addFaults(record, "segment \(number)") }
     addFaults(outdatedManifests: earlier)
   }
@@ -222,6 +224,29 @@ private struct ReplacedLog {
     for fault in log.faults where isReleaseBuild || fault.name.hasSuffix("zeroed") {
       log.check([fault])
     }
+  }
+
+  @Test(.enabled(if: isReleaseBuild), arguments: [6, 22])
+  func trimmedLogIsRepairedAfterEachFault(firstIndex: LogIndex) throws {
+    let log = try ReplacedLog(isMember: false, firstIndex: firstIndex)
+    for fault in log.faults where fault.name.contains("frame") {
+      log.check([fault])
+      let disk = SimulatedDisk(try log.damaged(fault.name))
+      var random = SplitMix64(seed: 1)
+      #expect(throws: Never.self, "\(fault.name)") {
+        try RepairPlan.make(
+          for: Diagnosis(try DirectoryEvidence.collect(disk, depth: .full)), in: disk,
+          accepting: [], keep: .before, using: &random)
+      }
+    }
+  }
+
+  @Test(arguments: ["snapshot-21-7", "snapshot-30-7"])
+  func noReaderSucceedsIfASnapshotSupersedesTheLog(name: String) throws {
+    let log = try ReplacedLog(isMember: true)
+    let image = DiskImage(files: log.image.files + [(name, [1])])
+    let successes = try ReaderOracle(image.state, truth: log.entries).successes
+    #expect(successes.allSatisfy { !["read", "salvage", "dump", "recover-quorum"].contains($0) })
   }
 
   /// The lost frame replaced entries by as many others, so no index is missing.

@@ -52,7 +52,7 @@ package struct QuorumRecovery: Sendable {
       !log.terms.contains(LogPosition(term: $0.name.term, index: $0.name.index))
     }
     if isSuperseded { return "a corrupt snapshot is newer than the log" }
-    return log.diagnosis.doubtAboutHistory?.reason
+    return log.diagnosis.doubtAboutMetadata?.reason
   }
 
   /// The survivor's own entries that the new cluster will or may lack. The operator must accept

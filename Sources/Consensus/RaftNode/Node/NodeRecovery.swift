@@ -168,9 +168,11 @@ package struct NodeRecovery: Sendable {
     let members = configuration.members
     // After a loss, the readable configuration may predate the addition of other members.
     let mayBeOutdated = lossRecord != nil || !unknownConfigurations.isEmpty || members.isEmpty
+    let commit = log.diagnosis.evidence.watermark.record?.commit.index ?? 0
+    let isCountNewer = (configurations.last?.index ?? snapshot?.info.position.index ?? 0) < commit
     let isAlone =
       mayBeOutdated
-      ? recordedMemberCount == 1 && members.count <= 1
+      ? recordedMemberCount == 1 && (members.count <= 1 || isCountNewer)
       : members.map(\.incarnation) == [log.vote.incarnation]
     guard isAlone, mayBeOutdated || !unreadable.isEmpty || incompleteRetainedRange != nil else {
       let action =

@@ -58,9 +58,31 @@ extension Diagnosis {
     return ([doubtAboutHistory].compactMap(\.self) + local).affecting(range)
   }
 
+  var doubtAboutHistory: Doubt? { doubtAboutMetadata ?? doubtAboutSnapshot }
+
+  /// A member stores a leader's snapshot before it discards the entries that conflict with it. Only
+  /// an entry of the snapshot's term shows that there are none (Log Matching).
+  private var doubtAboutSnapshot: Doubt? {
+    guard evidence.isClusterMember, let state = evidence.manifest?.state,
+      let snapshot = evidence.files.compactMap({ SnapshotName($0.name) }).max(),
+      let active = evidence.segments.last, let scan = active.scan
+    else { return nil }
+    let index = min(snapshot.index, scan.end.index)
+    // The valid prefix of a damaged segment may be an earlier state, which has its own doubts.
+    let isKnown =
+      index < active.record.previousIndex
+      || !blockingFindings.contains { $0.file == active.record.fileName }
+    let runs = state.segments.compactMap(\.end).flatMap(\.termRuns) + scan.termRuns
+    guard isKnown, index >= state.firstIndex,
+      runs.last(where: { $0.firstIndex <= index })?.term != snapshot.term
+    else { return nil }
+    let reason = "\(snapshot) is newer than the log; let the node catch up, or use another member"
+    return Doubt(Loss(first: 1), because: reason)
+  }
+
   /// The doubt about all entries, unless the metadata shows that the directory has the log's entire
   /// history. Otherwise, valid segments may show an earlier state of the log.
-  package var doubtAboutHistory: Doubt? {
+  package var doubtAboutMetadata: Doubt? {
     let verdicts = Set(findings.map(\.verdict))
     let reason: String
     if !isManifestCurrent {

@@ -72,7 +72,9 @@ package struct SurvivingBatches {
         continue
       }
       lost.removeAll { $0.offset == item.offset }
-      storedTerms += add(item, recordedTerms: record.end?.termRuns ?? footer?.termRuns ?? [])
+      storedTerms += add(
+        item, recordedTerms: record.end?.termRuns ?? footer?.termRuns ?? [],
+        manifest: diagnosis.evidence.manifest?.state)
     }
     for segmentBreak in lost {
       // Only the batch header of this frame survives, which does not show how many entries the frame
@@ -123,7 +125,9 @@ package struct SurvivingBatches {
   }
 
   /// Records a frame's entries and the truncations that it shows. Returns the terms of the entries.
-  private mutating func add(_ item: SurvivingFrames.Item, recordedTerms: [TermRun]) -> TermRuns {
+  private mutating func add(
+    _ item: SurvivingFrames.Item, recordedTerms: [TermRun], manifest: ManifestState?
+  ) -> TermRuns {
     let ordinal = item.frame.ordinal
     if let index = item.frame.truncateAfter { truncate(before: ordinal, after: index) }
     guard let location = item.location else { return [] }
@@ -140,6 +144,13 @@ package struct SurvivingBatches {
       return recorded.term != runs.last { $0.firstIndex <= index }?.term
     }
     if let index = replaced.min() { truncations.append((ordinal, index - 1)) }
+    // No entry of the log has a lower term than the last trimmed one.
+    let first = max(location.firstIndex, manifest?.firstIndex ?? .max)
+    if first <= location.lastIndex, let run = runs.last(where: { $0.firstIndex <= first }),
+      run.term < manifest?.previousTerm ?? 0
+    {
+      truncations.append((ordinal, first - 1))
+    }
     return runs
   }
 

@@ -21,17 +21,22 @@ extension RepairPlanner {
       let prefixEnd = link.validPrefixEnd(isLast: isLast, chain.shutdown)
       // The last segment can stay active even if all its entries were compacted.
       let staysActive = isLast && kept.last == prefixEnd && link.canStayActive(chain.shutdown)
+      // A lost frame may have replaced the last trimmed entry, whose term the manifest records.
+      let storedTerm = link.scan?.term(at: first - 1) ?? 0
+      let recordedTerm = manifests.first { $0.firstIndex == first }?.previousTerm ?? storedTerm
       if staysActive {
         records.append(activeRecord(link))
       } else if first > last {
         removeFromLog(link)
-      } else if last <= prefixEnd, link.isDurable(through: last, next: next) {
+      } else if last <= prefixEnd, link.isDurable(through: last, next: next),
+        storedTerm == recordedTerm || first == link.firstIndex
+      {
         records.append(endedRecord(link, through: last, next: next))
       } else {
         removeFromLog(link)
-        let term = records.last?.end?.term ?? link.scan?.term(at: first - 1) ?? 0
+        let term = records.last?.end?.term ?? recordedTerm
         let reason =
-          last > prefixEnd
+          last > prefixEnd || storedTerm != recordedTerm
           ? "the original contains a damaged frame" : "the original may not be fully synced"
         records.append(
           try rebuild(link, first...last, previousTerm: term, reason: reason, using: &generator))

@@ -158,8 +158,15 @@ private struct SegmentPrinter {
     }
     try print(header)
     var regions = try RegionIterator(file, header: header)
+    // A running writer may have added frames since the scan, which determined their status.
+    let isGrowing =
+      inspection.isLive && segment.record.end == nil
+      && !inspection.findings.contains { $0.file == name && $0.verdict.preventsOpen }
+    let end = isGrowing ? segment.scan?.end.offset ?? .max : .max
     while let region = try regions.next() {
       switch region {
+      case .frame(_, _, end...): return
+      case .corrupt(let byteRange) where byteRange.lowerBound >= end: return
       case .frame(let frame, let body, let offset):
         try print(frame, body, at: offset)
         progress(offset)

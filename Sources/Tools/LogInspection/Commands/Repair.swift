@@ -215,8 +215,7 @@ struct Repair: InspectCommand {
   ) throws -> ExitStatus {
     let diagnosis = Diagnosis(try collectEvidence(directory))
     let isNode = diagnosis.evidence.belongsToNode
-    let refusal =
-      isNode || diagnosis.evidence.hasSnapshot ? Self.refusal(of: directory, isNode: isNode) : nil
+    let refusal = Self.refusal(of: directory, isNode: isNode)
     let status = max(
       ExitStatus(diagnosis.severity), refusal.map { ExitStatus(refusal: $0) } ?? .clean)
     try report.add("result") { json in

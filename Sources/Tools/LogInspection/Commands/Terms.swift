@@ -28,7 +28,9 @@ struct Terms: InspectCommand {
         "cannot determine the term of \(RangeFormat.entries(gap)) because of damage")
     }
     try report.flush()
-    return try original.doubts().report(isComplete: gaps.isEmpty)
+    let isEndKnown = try !inspection.view().endsInDamage
+    if !isEndKnown { Output.printDiagnostic("damage hides any terms after entry \(last)") }
+    return try original.doubts().report(isComplete: gaps.isEmpty && isEndKnown)
   }
 }
 
@@ -51,7 +53,7 @@ struct TermSpan: Hashable {
         // Term runs from a corrupt file may be out of order, so guard against underflow and empty
         // spans.
         let next = i + 1 < segment.termRuns.count ? segment.termRuns[i + 1].firstIndex : nil
-        let last = next.map { $0 > 0 ? min($0 - 1, segment.lastIndex) : 0 } ?? segment.lastIndex
+        let last = next.map { $0 > 0 ? min($0 - 1, segment.termsEnd) : 0 } ?? segment.termsEnd
         let span = TermSpan(firstIndex: max(run.firstIndex, first), lastIndex: last, term: run.term)
         if span.firstIndex <= span.lastIndex { add(span, to: &spans) }
       }

@@ -31,6 +31,8 @@ struct SegmentSummary {
   /// The file size in bytes, or `nil` if the file is missing.
   let fileBytes: Int?
   let termRuns: [TermRun]
+  /// The last index that `termRuns` covers. Those of a scan end at the first damaged frame.
+  let termsEnd: LogIndex
   /// Whether the frames were scanned. If not, the summary is based on the footer and the manifest.
   let isScanned: Bool
   /// The classification of the file's bytes as live, free, corrupt and so on. The extents add up to
@@ -61,6 +63,8 @@ struct SegmentSummary {
     lastIndex = min(end, lastStored ?? end)
     termRuns =
       record.end?.termRuns ?? segment.scan?.termRuns ?? segment.footer?.termRuns ?? []
+    let scan = record.end == nil && blocksRecovery ? segment.scan : nil
+    termsEnd = min(lastIndex, scan?.end.index ?? .max, scan?.truncationAfterBreak ?? .max)
     state = Self.state(segment, findings)
     extentMap = try ExtentMapBuilder(segment, locations, findings, in: inspection).extentMap
   }

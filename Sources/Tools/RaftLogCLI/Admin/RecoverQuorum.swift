@@ -156,7 +156,8 @@ struct RecoverQuorum: RaftlogCommand {
   private func findMember(in recovery: QuorumRecovery) throws -> Member? {
     let members = recovery.members.members
     let member = members.first { $0.incarnation == recovery.incarnation }
-    guard member != nil || members.isEmpty || recovery.loss != nil else {
+    let mayBeOutdated = recovery.loss != nil || !recovery.survivor.unknownConfigurations.isEmpty
+    guard member != nil || members.isEmpty || mayBeOutdated else {
       throw CommandFailure(
         .refused,
         "\(data.path) belongs to a node that is no longer a cluster member; "

@@ -119,7 +119,7 @@ package struct ReaderOracle {
     results.append(("dump", Self.inspect(["dump"], disk(state)).entries))
     readWithoutRecovery(diagnosis)
     for keep in RepairPlan.Keep.allCases where !diagnosis.blockingFindings.isEmpty {
-      results.append(("repair --keep \(keep)", repaired(state, keep, hasConsent: true) ?? []))
+      results.append(("repair --keep \(keep)", try repaired(state, keep, hasConsent: true) ?? []))
     }
     try compare(isMember: evidence.isClusterMember)
     guard let truth else { return }
@@ -138,12 +138,18 @@ package struct ReaderOracle {
       let (entries, status) = Self.inspect(command, disk(state))
       outcomes.append((command[0], status == 0 ? entries : nil))
     }
-    outcomes.append(("repair", repaired(state, .before, hasConsent: false)))
+    outcomes.append(("repair", try repaired(state, .before, hasConsent: false)))
     for case (let tool, let entries?) in outcomes {
       successes.append(tool + when)
       guard entries == truth else {
         throw SimulationFailure(description: "\(tool) succeeds\(when) without the true log")
       }
+    }
+    let terms = InspectionProgram.run(["terms", "log"], in: ["log": disk(state)])
+    let lines = Dictionary(grouping: truth.map(\.position), by: \.term).sorted { $0.key < $1.key }
+      .map { "term \($0): \(RangeFormat.entries($1[0].index, $1[$1.count - 1].index))\n" }
+    guard terms.status != 0 || terms.output.elementsEqual(lines.joined().utf8) else {
+      throw SimulationFailure(description: "terms succeeds\(when) without the true terms")
     }
     // Consent to a loss is not consent to stale entries.
     guard let recovery = try? QuorumRecovery(from: disk(state)),
@@ -262,7 +268,7 @@ package struct ReaderOracle {
 
   /// Returns the entire log after a repair, or `nil` if the repair or the read fails.
   private func repaired(_ state: DiskState, _ keep: RepairPlan.Keep, hasConsent: Bool)
-    -> [Fingerprint]?
+    throws(SimulationFailure) -> [Fingerprint]?
   {
     let disk = disk(state)
     var random = SplitMix64(seed: 1)
@@ -275,6 +281,9 @@ package struct ReaderOracle {
         acceptsStale: hasConsent, keep: keep, options: sizes, using: &random),
       plan.isAccepted, (try? executor.run(plan.steps)) != nil
     else { return nil }
+    if !evidence.belongsToNode, faults.isEmpty, !plan.isNoOp, (try? LogOpener.dryRun(disk)) == nil {
+      throw SimulationFailure(description: "the log does not open after a repair")
+    }
     return Self.readOffline(disk)
   }
 
