@@ -1,5 +1,4 @@
 internal import DequeModule
-package import LogBuffers
 package import LogFormat
 
 /// Tracks which parts of the log hold live stream records.
