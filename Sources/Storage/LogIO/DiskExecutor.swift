@@ -7,6 +7,7 @@ package import LogBuffers
 package struct DiskExecutor: ~Copyable {
   package let directory: any StorageDirectory
   private var openFiles: [(name: String, file: any StorageFile)] = []
+  private var nextDeletionCheck = Duration.zero
 
   package init(directory: any StorageDirectory) { self.directory = directory }
 
@@ -63,6 +64,26 @@ package struct DiskExecutor: ~Copyable {
     case .close(let name):
       close(name)
     }
+  }
+
+  /// Returns a failure if `steps` use a segment that has been deleted or replaced. Writes and syncs
+  /// still succeed on such a file, but its entries vanish when it is closed.
+  ///
+  /// A segment is checked every 250 ms, and before it is closed.
+  package mutating func checkForDeletion(_ steps: [DiskStep], now: Duration) -> StepFailure? {
+    let isDue = now >= nextDeletionCheck
+    guard isDue || steps.contains(where: { if case .close = $0 { true } else { false } }) else {
+      return nil
+    }
+    for (name, file) in openFiles where name.hasSuffix(".wal") {
+      guard steps.contains(where: { $0.fileName == name }) else { continue }
+      nextDeletionCheck = now + .milliseconds(250)
+      guard file.isDeleted else { continue }
+      let error = StorageError(
+        .sync, path: "\(directory.path)/\(name)", errno: .noSuchFileOrDirectory)
+      return StepFailure(step: .sync(name), error: error)
+    }
+    return nil
   }
 
   /// Opens `name` again, so that later steps use the file that has this name now. If that fails,

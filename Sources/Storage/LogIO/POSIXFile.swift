@@ -195,6 +195,11 @@ final class POSIXFile: StorageFile {
     return Int(status.st_size)
   }
 
+  var isDeleted: Bool {
+    var status = stat()
+    return unsafe fstat(descriptor, &status) == 0 && status.st_nlink == 0
+  }
+
   func truncate(to size: Int) throws(StorageError) {
     _ = try retrying(.truncate, path) { ftruncate(descriptor, off_t(size)) }
   }

@@ -105,6 +105,8 @@ public protocol StorageFile: AnyObject, Sendable {
   /// Extends the file to `size` with preallocated space that reads as zeros (`fallocate`). Fails
   /// with `ENOSPC` if the disk is full.
   func extendWithZeros(to size: Int) throws(StorageError)
+  /// Whether the file has been deleted or replaced since it was opened.
+  var isDeleted: Bool { get }
 }
 
 /// Holds the directory's lock until it is released or deinitialized.
@@ -114,6 +116,8 @@ public protocol DirectoryLock: AnyObject, Sendable {
 }
 
 extension StorageFile {
+  /// Always `false`. This default suits files that no other process can reach.
+  public var isDeleted: Bool { false }
   /// Does nothing. This default suits in-memory files, which have no page cache.
   public func dropPageCache() {}
   /// Writes only `bytes`. This default suits files that do not benefit from zero-filling.

@@ -464,18 +464,18 @@ public final class SegmentedLog: Sendable {
   /// The change is atomic, and durable when this method returns. Appends fail with
   /// `unexpectedIndex` until then.
   ///
-  /// - Parameter index: The index of the next entry.
+  /// - Parameter index: The index of the next entry, at most 2^61.
   /// - Throws: `LogError` with `outOfRange` if the log has entries, if `index` is less than
   ///   `firstIndex`, or if the log has a snapshot, whose replay would miss the skipped indices.
   public func start(at index: LogIndex) async throws(LogError) {
     try await perform { engine throws(LogError) in
       try engine.requireAppendable()
       let (first, last) = (engine.firstIndex, max(engine.lastIndex, engine.writtenIndex))
-      guard first > last, index >= first else {
+      guard first > last, index >= first, index <= Layout.indexMax / 2 else {
         throw LogError(
           .outOfRange,
           "cannot start the log at index \(index): it has \(last + 1 - first) entries and ends at "
-            + "\(last); trim all entries, and choose an index after the end")
+            + "\(last); trim all entries, and choose an index after the end, up to 2^61")
       }
       guard index > first else { return nil }
       try snapshots.validateTrim(through: index - 1)

@@ -132,6 +132,21 @@ import Testing
     #expect(error?.code == .poisoned && error?.message.contains("was deleted") == true)
   }
 
+  @Test(arguments: [false, true])
+  func newFileDoesNotHideTheLossOfTheActiveSegment(isReplaced: Bool) async throws {
+    let log = try SegmentedLog.open(directory.path, options: .tiny)
+    try await log.append(Bytes("a"))
+    let files = try POSIXDirectory(path: directory.path)
+    for file in try files.list() where file.name.hasSuffix(".wal") {
+      let contents = try files.open(file.name, .read).read(file.size, at: 0)
+      try files.remove(file.name)
+      if isReplaced { try files.open(file.name, .create).write(contents, at: 0) }
+    }
+    // These appends roll the log.
+    let error = await logError { for _ in 0..<100 { try await log.append(Bytes("b")) } }
+    #expect(error?.code == .poisoned && error?.message.contains("was deleted") == true)
+  }
+
   // MARK: The effect of a failed change
 
   @Test func failedSyncLeavesOnlyThePendingAppendInDoubt() async throws {

@@ -17,8 +17,11 @@ final class DiskLane: @unchecked Sendable {
   /// The number of steps completed so far. Thread-safe.
   var steps: UInt64 { stepCount.load(ordering: .relaxed) }
 
-  func execute(_ job: DiskJob) -> StepFailure? {
-    executor.execute(job.steps) { stepCount.wrappingAdd(1, ordering: .relaxed) }
+  func execute(_ job: DiskJob, on lane: NodeLane, now: Duration) -> StepFailure? {
+    if lane == .writer, let failure = executor.checkForDeletion(job.steps, now: now) {
+      return failure
+    }
+    return executor.execute(job.steps) { stepCount.wrappingAdd(1, ordering: .relaxed) }
   }
 
   func scrub(_ scrub: FileScrub, in directory: any StorageDirectory)

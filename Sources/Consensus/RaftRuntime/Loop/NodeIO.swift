@@ -79,7 +79,7 @@ final class NodeIO: Sendable {
     host.execute(on: HostLane(lane)) { [self] in
       let start = host.now
       if lane == .writer { throttle.recordLogWrite() }
-      let failure = diskLanes[lane.rawValue].execute(job)
+      let failure = diskLanes[lane.rawValue].execute(job, on: lane, now: start)
       if lane == .writer {
         let end = host.now
         reporter.recordWrite(end - start)

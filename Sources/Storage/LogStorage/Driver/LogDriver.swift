@@ -94,14 +94,9 @@ final class LogDriver: Sendable {
   private final class LaneExecutor: @unchecked Sendable {
     /// `nil` once the driver has stopped.
     var executor: DiskExecutor?
-    /// The time at which the writer lane next checks that the active segment still exists.
-    var nextCheck = Duration.zero
 
     init(_ directory: any StorageDirectory) { executor = DiskExecutor(directory: directory) }
   }
-
-  /// How long the log may acknowledge writes to a file that has been deleted.
-  private static let deletionCheckInterval = Duration.milliseconds(250)
 
   let path: String
   /// `nil` once the driver has stopped, if the directory has a file descriptor.
@@ -271,33 +266,22 @@ final class LogDriver: Sendable {
     _ job: DiskJob, _ lane: Lane, then body: (inout State) -> Result
   ) -> (result: Result, released: Int) {
     let executor = lane == .writer ? writerLane : backgroundLane
-    let failure = executor.executor!.execute(job.steps)
+    let deletion =
+      lane == .writer ? executor.executor!.checkForDeletion(job.steps, now: monotonicNow()) : nil
+    if let deletion { poison(afterDeletion: deletion.error) }
+    let failure = deletion ?? executor.executor!.execute(job.steps)
     let now = monotonicNow()
-    if lane == .writer, now >= writerLane.nextCheck {
-      writerLane.nextCheck = now + Self.deletionCheckInterval
-      poisonIfDeleted()
-    }
     return updateState { state in
       state.engine.completed(job.id, failure, now: now)
       return body(&state)
     }
   }
 
-  /// Poisons the log if its active segment has been deleted, alone or with the directory. Writes
-  /// and syncs still succeed on such a file, but its entries vanish when it is closed.
-  ///
-  /// The caller has a writer job in flight, so the active segment cannot change.
-  private func poisonIfDeleted() {
-    let name = state.withLock { $0.engine.appender.fileName }
-    do throws(StorageError) {
-      _ = try openDirectory.withLock({ $0 })?.open(name, .read)
-    } catch {
-      guard error.isNotFound else { return }
-      let message =
-        "\(error.path) was deleted while the log was open, and its entries are lost; close the "
-        + "log, and restore it from a backup or create a new one"
-      updateState { $0.engine.poison(LogError(.poisoned, message, storageError: error)) }
-    }
+  private func poison(afterDeletion error: StorageError) {
+    let message =
+      "\(error.path) was deleted or replaced while the log was open, and its entries are lost; "
+      + "close the log, and restore it from a backup or create a new one"
+    updateState { $0.engine.poison(LogError(.poisoned, message, storageError: error)) }
   }
 
   /// Stops the threads, fails the remaining waiters, and releases the files and the directory lock.
