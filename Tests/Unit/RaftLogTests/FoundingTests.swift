@@ -153,6 +153,20 @@ import Testing
     #expect(errors.count { "\($0)".contains("a database of its own") } == 2 && shared.sum == 5)
   }
 
+  @Test(arguments: 1...3 as ClosedRange<UInt64>)
+  func newDatabasesStartFromThatOfTheFirstLeader(seed: UInt64) async throws {
+    let new = (1...4).map { database(Database.Contents(installation: $0)) }
+    let cluster = try makeCluster(nodes: 3, seed: seed, new[0], new[1], new[2], new[3])
+    let leader = try cluster.leader()
+    try cluster.join(4)
+    try await cluster.run {
+      try await cluster[leader].add(4, at: cluster.address(of: 4))
+      for id in cluster.nodes {
+        #expect(try await cluster[id].read { $0.committed.withLock { $0.installation } } == leader)
+      }
+    }
+  }
+
   // MARK: Adoption
 
   @Test(arguments: [false, true]) func adoptionSurvivesACrashAtEveryStep(cutsPower: Bool)

@@ -14,6 +14,8 @@ import Testing
 
     struct Contents: Codable {
       var sum = 0
+      /// A value that is stored when the database is created.
+      var installation: UInt64?
       var rows: [Int: [UInt8]] = [:]
     }
 

@@ -283,7 +283,12 @@ extension TestCluster {
     try makeCluster(seed: 1, adopting: nil).perform(1, idempotencyKey: "a")
     let refusal = try makeCluster(seed: 2, adopting: "another").failure(of: 1)
     let id = try #require(refusal.split(separator: "\"").dropFirst().first)
+    let original = storage.current
     let cluster = try makeCluster(seed: 3, adopting: String(id))
+    _ = try cluster.leader()
+    cluster.cutPower(of: 1)
+    storage.contents.withLock { $0 = original }
+    try cluster.restart(1)
     try cluster.perform(1, idempotencyKey: "a")
     try cluster.perform(2)
     #expect(storage.current.events == ["migrate 2", "1 at 2", "2 at 2"])

@@ -9,7 +9,7 @@ extension Applier {
   ///
   /// - Throws: `NodeError` if the state is too large for an entry.
   func firstEntries(entryBytesMax: Int) throws -> [ControlEntry] {
-    guard isInitialStateInFirstEntry else { return [] }
+    guard hasInitialState else { return [] }
     // Leave room in the batch and in its message.
     let bytesMax = min(entryBytesMax, Layout.entryBytesMax / 2)
     var bytes: [UInt8] = []
@@ -27,6 +27,9 @@ extension Applier {
     return [.initialState(Bytes(bytes))]
   }
 
+  /// Saves a checkpoint in a new database, so that entry 1 can contain a complete snapshot of it.
+  func saveFirstCheckpoint() throws { try mutate { try $0.finishBatch(at: 0) } }
+
   /// Returns the state that a sole founder must store as a snapshot, or `nil` if entry 1 suffices.
   func foundingState(of group: UID, entryBytesMax: Int) throws -> StateCapture? {
     let fitsInEntry = { (try? self.firstEntries(entryBytesMax: entryBytesMax)) != nil }
@@ -40,13 +43,12 @@ extension Applier {
 
   /// Throws unless entry 1 has the initial state. Otherwise, each node would use its own.
   func requireInitialState(in controls: [ControlEntry]) throws {
-    guard isInitialStateInFirstEntry else { return }
+    // The first leader of a database that was recovered without entries is its only member.
+    guard kind == .inMemory, hasInitialState else { return }
     if case .initialState? = controls.first { return }
     throw StateError(
       description:
         "the log does not begin with an initial state, so it belongs to a server, or was "
         + "restored or recovered without any entries; use another data directory")
   }
-
-  private var isInitialStateInFirstEntry: Bool { kind == .inMemory && hasInitialState }
 }

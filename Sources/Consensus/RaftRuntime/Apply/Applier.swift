@@ -153,7 +153,7 @@ package final class Applier: @unchecked Sendable {
       let handler = digestHandlers.withLock { $0.removeValue(forKey: id) }
       handler?(Result { try captureDigest(of: state, at: index) })
     case .initialState(let bytes):
-      if index == 1 { _ = try restore(state, from: StateReader(bytes), at: index) }
+      if index == 1 { _ = try restore(state, from: StateReader(bytes), at: 0) }
     }
   }
 

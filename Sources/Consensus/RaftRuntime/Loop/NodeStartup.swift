@@ -213,6 +213,11 @@ final class NodeStartup: @unchecked Sendable {
   /// The control entries that this node needs if it becomes the cluster's first leader.
   private func firstEntries(of node: borrowing OpenedNode) throws -> [ControlEntry] {
     guard node.engine.lastIndex == 0, node.snapshotIndex == 0 else { return [] }
+    if applier.kind == .persistent {
+      // A joining node leaves its database untouched until it has been added.
+      guard node.snapshot != nil else { return [] }
+      try handlingInitialState { try applier.saveFirstCheckpoint() }
+    }
     do {
       return try handlingInitialState { try applier.firstEntries(entryBytesMax: entryBytesMax) }
     } catch  where node.snapshot == nil {
@@ -275,7 +280,7 @@ final class NodeStartup: @unchecked Sendable {
         reporter: reporter.storage)
       let findings = opened.findings
       let applied = try openStateMachine(of: opened, group: group)
-      let opening = try firstEntries(of: opened)
+      let opening = applied == 0 ? try firstEntries(of: opened) : []
       let member = makeMember(opened.start(applied: applied, seed: ~seed, at: now))
       member.openingEntries = opening
       return (member, findings)

@@ -148,7 +148,8 @@ extension IdempotencyTable.Record {
     guard let output, let codec,
       case .success(let value) = Result(catching: { try codec.decode(output) })
     else { return proposer.fail(.outputNotCached(at: index)) }
-    proposer.originalIndex = index
+    // A key that was adopted with a database has an index of the old cluster.
+    proposer.originalIndex = min(index, proposer.index)
     unsafe proposer.succeed(unchecked: value)
   }
 }

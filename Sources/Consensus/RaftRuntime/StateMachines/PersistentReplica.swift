@@ -87,6 +87,9 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       if let firstRetained, stored.index != index {
         throw NodeError(foreignDatabase: "retains the old log's commands from \(firstRetained)")
       }
+      if stored.group.description == adoptedCluster {
+        control.adoptedFingerprint = try fingerprint()
+      }
     } else if try hasData() {
       control.adoptedFingerprint = try fingerprint()
     }
@@ -117,19 +120,19 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     throws -> LogIndex
   {
     self.group = group
+    // A power failure can undo every transaction since the adoption. The snapshot descends from that
+    // database, so restoring it loses nothing.
+    func isAdoptedDatabase() throws -> Bool {
+      let adopted = try snapshot()?.control.adoptedFingerprint ?? 0
+      return try adopted != 0 && fingerprint() == adopted
+    }
     guard let stored = try loadCheckpoint() else {
-      if try hasData() {
-        // A power failure can undo every transaction since the adoption. The snapshot descends from
-        // that database, so restoring it loses nothing.
-        let adopted = try snapshot()?.control.adoptedFingerprint ?? 0
-        guard adopted != 0, try fingerprint() == adopted else {
-          throw NodeError.dataWithoutCheckpoint
-        }
-      }
+      if try hasData(), try !isAdoptedDatabase() { throw NodeError.dataWithoutCheckpoint }
       unverifiedTransactions = 2
       return 0
     }
     guard stored.group != group else { return stored.index }
+    if stored.group.description == adoptedCluster, try isAdoptedDatabase() { return 0 }
     if let last = group.lastIndex(inheritedFrom: stored.group, by: incarnation) {
       guard stored.index <= last else {
         throw NodeError(

@@ -30,7 +30,8 @@ struct JSONCoder<Value: Codable>: Sendable {
       let message =
         "the stored JSON has no value for the property `\((context.codingPath + [key]).dotted)`; "
         + "decoding ignores a default value, so make an added property optional, or read it with "
-        + "decodeIfPresent in init(from:)"
+        + "decodeIfPresent in init(from:). In a state machine, also raise supportedVersion, and leave "
+        + "the property nil until migrate(to:) sets it, or the replicas will differ"
       throw DecodingError.keyNotFound(
         key, .init(codingPath: context.codingPath, debugDescription: message))
     } catch DecodingError.typeMismatch(let type, let context) {
@@ -56,8 +57,9 @@ private struct AnyValue: Decodable {
 extension Data {
   fileprivate var containsNaN: Bool {
     var window: UInt32 = 0
-    for byte in self {
-      window = (window << 8 | UInt32(byte)) & 0xFF_FFFF
+    let bytes = span
+    for i in bytes.indices {
+      window = (window << 8 | UInt32(bytes[i])) & 0xFF_FFFF
       if window == 0x4E_614E { return true }
     }
     return false
