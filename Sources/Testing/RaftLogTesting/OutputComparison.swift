@@ -2,16 +2,9 @@ import LogFormat
 import Synchronization
 
 /// Compares each output of a command with the first one that any node computed for it.
-///
-/// Programs with different types of output are not compared with each other.
 final class OutputComparison: Sendable {
-  private struct Key: Hashable {
-    let index: LogIndex
-    let type: ObjectIdentifier
-  }
-
   private struct State {
-    var outputs: [Key: (value: any Sendable, node: NodeID)] = [:]
+    var outputs: [LogIndex: (value: any Sendable, node: NodeID)] = [:]
     var firstDifference: String?
   }
 
@@ -24,10 +17,9 @@ final class OutputComparison: Sendable {
   func setEnabled(_ isEnabled: Bool) { state.withLock { $0 = isEnabled ? State() : nil } }
 
   func record(_ output: any Sendable, at index: LogIndex, of node: NodeID) {
-    let key = Key(index: index, type: ObjectIdentifier(type(of: output)))
     state.withLock { state in
-      guard let first = state?.outputs[key] else {
-        state?.outputs[key] = (output, node)
+      guard let first = state?.outputs[index] else {
+        state?.outputs[index] = (output, node)
         return
       }
       guard state?.firstDifference == nil,

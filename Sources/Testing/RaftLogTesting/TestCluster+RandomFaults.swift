@@ -106,7 +106,7 @@ extension TestCluster {
       group.addTask { [self] in
         var random = SimulationRandom(seed: world.nextRandom())
         // Both programs run together for a while, before a snapshot can hide a difference.
-        if let id = ids.first(where: { !runsThisProgram($0) }) {
+        if let id = ids.first(where: needsUpgrade) {
           try inject(.restart, at: id, of: ids)
           try await sleep(for: .seconds(2))
         }
@@ -116,7 +116,7 @@ extension TestCluster {
           try inject(Fault.allCases.randomElement(using: &random)!, at: id, of: ids)
         }
         try inject(.heal, at: ids[0], of: ids)
-        for id in ids where !runsThisProgram(id) { try inject(.restart, at: id, of: ids) }
+        for id in ids where needsUpgrade(id) { try inject(.restart, at: id, of: ids) }
         // Clients that were waiting for a leader complete their requests during this pause.
         try await sleep(for: .milliseconds(500))
         load.isRunning = false

@@ -118,6 +118,7 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   }
 
   private func start(_ id: NodeID, on disk: SimulatedDisk) throws {
+    machines.starters[id] = ObjectIdentifier(self)
     let isInitialMember = initialIDs.contains(id)
     var configuration = NodeConfiguration(
       id: id, directory: "node\(id)",
@@ -159,6 +160,9 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   package func anyNode(_ id: NodeID) -> ClusterNode { member(id).node }
 
   func runsThisProgram(_ id: NodeID) -> Bool { anyNode(id) is Node }
+
+  /// Whether another value started the node. Two programs can have the same type of node.
+  func needsUpgrade(_ id: NodeID) -> Bool { machines.starters[id] != ObjectIdentifier(self) }
 
   /// Returns the simulated address of a node, for use with `ClusterNode.add`.
   public func address(of node: NodeID) -> String { SimulatedWorld.address(of: node).address }
@@ -263,6 +267,8 @@ private final class SimulatedMachines {
   }
 
   var members: [NodeID: Member] = [:]
+  /// The `TestCluster` whose program each node runs.
+  var starters: [NodeID: ObjectIdentifier] = [:]
   let outputs = OutputComparison()
 }
 

@@ -112,7 +112,6 @@ import Testing
     let new = old.withProgram {
       ReplicatedStateMachine(Echo(id: 2), codec: .json, configuration: $0)
     }
-    try new.restart(1)
     let error = await #expect(throws: SimulationError.self) {
       try await new.runWithFaults(rounds: 1) { node, _ in
         try await node.perform(1)
@@ -121,6 +120,15 @@ import Testing
       }
     }
     #expect(error?.code == .diverged)
+  }
+
+  @Test func outputsOfDifferentTypesAreComparedByStructure() {
+    enum Old { case done, total(sum: Int) }
+    enum New { case done, undone, total(sum: Int, note: String?) }
+    #expect(Difference(Old.done, New.done) == nil)
+    #expect(Difference(Old.done, New.undone) != nil)
+    #expect(Difference(Old.total(sum: 1), New.total(sum: 1, note: nil)) == nil)
+    #expect(Difference(Old.total(sum: 1), New.total(sum: -1, note: nil))?.second == "-1")
   }
 
   @Test func differenceNamesTheFirstField() {
