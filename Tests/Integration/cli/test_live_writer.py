@@ -34,6 +34,16 @@ def test_second_writer_is_locked_out(log, writer, command):
     assert has_line(run(*command.split(), log, status=Exit.LOCKED).stderr, f"{log}.*locked")
 
 
+def test_dump_does_not_judge_entries_that_are_appended_while_it_runs(log, writer, rng):
+    # The output fills the pipe, so the dump waits long before it reaches the end of the log.
+    writer.send(*(rng.randbytes(50_000).hex() for _ in range(55)))
+    dump = spawn("walinspect", "dump", "--payload", log, stdout=PIPE)
+    dump.stdout.read(1)
+    writer.send("later")
+    assert b"not in the log" not in dump.stdout.read()
+    assert dump.wait(TIMEOUT) == 0
+
+
 def test_read_sees_acknowledged_entries(log, writer):
     assert quiet(log.read()).stdout == "one\ntwo\n"
 

@@ -206,6 +206,13 @@ def test_cluster_withstands_attack_in_bounded_memory(cluster, rng, attack):
     cluster.stop_and_verify()
 
 
+def test_unauthenticated_client_that_does_not_read_is_disconnected(cluster):
+    node = cluster.start("--requirepass", "secret", size=1)[1]
+    with Connection(node.client_port) as client:
+        client.try_send(b"PING\r\n" * 500_000)
+        wait_until(lambda: "not reading replies" in node.stderr, "the client is disconnected", 50)
+
+
 def discard_replies(client):
     """Skips all pending replies. Parsing them would be too slow to keep the node busy."""
     client.send(b"ECHO sentinel\r\n")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.faults import zero_pages
+from harness.faults import flip_bits, zero_pages
 from harness.log import Log
 from harness.process import Exit, raftlog, wait_until, walinspect
 
@@ -215,6 +215,19 @@ def test_recovered_cluster_keeps_data_grows_and_rejects_old_member(cluster, surv
     restart(cluster[3], Log("new-3"))
     write(cluster[3], "after-rejection", 6)
     cluster.stop_and_verify()
+
+
+def test_recovered_node_with_a_corrupt_configuration_can_be_recovered_again(survivor):
+    recover_quorum(survivor, "--into", "new")
+    start_recovered(survivor)
+    write(survivor, "key", "value")
+    survivor.stop()
+    records = walinspect("dump", "--json", survivor.log).records
+    last = max(i for i, record in enumerate(records) if record.get("kind") == "configuration")
+    frame = next(record for record in records[last::-1] if record["type"] == "frame")
+    flip_bits(survivor.log.path / frame["file"], frame["offset"] + 9)
+    assert not survivor.log.opens()
+    recover_quorum(survivor, "--into", "newer", "--id", 1, "--address", survivor.peer_address)
 
 
 def test_recovery_keeps_stream_records_from_before_the_snapshot(cluster):

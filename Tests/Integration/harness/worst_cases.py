@@ -50,6 +50,8 @@ def values(scale):
         # The longest keys with which a command can still have the most arguments.
         "new-key": b"k" * 48 + SEQUENTIAL,
         "key": b"k" * size,
+        "invalid-text": b"\xff" * size,
+        "zeros": b"0" * size,
         "name": b"n" * 1024,
         # The first is for server commands with the highest limit, and the others for the rest.
         "page": b"w" * 4096,
@@ -270,6 +272,8 @@ KEY_READS = [
     command("5 x KEYS *missing", "*0"),
     command("KEYS <backtracking>", f"*0 | {TOO_SLOW}"),
     command("KEYS <long-class>", f"*0 | {TOO_SLOW}"),
+    command("SCAN <invalid-text>", "-ERR invalid cursor"),
+    command("XRANGE log <zeros> +", "-ERR Invalid stream ID"),
     command("SCAN 0 COUNT 100000000", "*2"),
     command("SCAN 0 COUNT 100000000 TYPE stream", "*2"),
     command("SCAN 0 MATCH <backtracking>", f"*2 | {TOO_SLOW}"),
@@ -388,6 +392,15 @@ STREAM_WRITES = [
     command("10 x XAUTOCLAIM log workers c 100000000 0 COUNT 100000000", "*3"),
     command("XAUTOCLAIM log workers <name> 0 0 COUNT 100000000", "*3 $N"),
     command("XCLAIM log workers c 100000000 max[%-1]", "*0"),
+    Case(
+        "claims among scattered pending records",
+        [
+            send("XGROUP CREATE log sparse 0; XCLAIM log sparse c 0 sources[%-1] FORCE", "+OK"),
+            send("SET a b; 40 x XAUTOCLAIM log sparse c 100000000 0 COUNT 1000", "+OK"),
+            send("MULTI; sources x XAUTOCLAIM log sparse c 100000000 0; EXEC", "*N"),
+            send("MULTI; 5 x XCLAIM log sparse c 100000000 sources[%-1]; EXEC", "*5"),
+        ],
+    ),
     unbounded("XCLAIM log workers <name> 0 max[%-1]", "*N"),
     unbounded("XACK log workers max[%-1]", ":N"),
     unbounded("XDEL log max[%-1]", ":N"),
