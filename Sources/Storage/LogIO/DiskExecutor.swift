@@ -1,4 +1,5 @@
 package import LogBuffers
+import SystemPackage
 
 /// Executes disk steps in a directory, keeping files open between steps.
 ///

@@ -140,6 +140,25 @@ import Testing
     #expect(try await cluster.run { try await comparison.value }.isConsistent)
   }
 
+  @Test func nodeThatIsAddedAfterADifferenceCopiesTheLeader() async throws {
+    let cluster = try TestCluster { [tables] in
+      var configuration = $0
+      configuration.options.snapshots = SnapshotPolicy()
+      return ReplicatedStateMachine(
+        tables[$0.id] ?? Table(), codec: .json, configuration: configuration)
+    }
+    let leader = try cluster.leader()
+    try cluster.perform(1, on: leader)
+    tables[leader]!.contents.withLock { $0.rows = [2] }
+    #expect(try await cluster.verify(on: leader).differing == [leader])
+    try cluster.join(4)
+    let rows = try await cluster.run {
+      try await cluster[leader].add(4, at: cluster.address(of: 4))
+      return try await cluster[4].read { $0.contents.withLock { $0.rows } }
+    }
+    #expect(rows == [2])
+  }
+
   @Test func blockedDigestIsAbandoned() async throws {
     let cluster = try makeCluster()
     cluster.stall(.digest, of: 3, for: .seconds(80))

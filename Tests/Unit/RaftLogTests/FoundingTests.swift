@@ -214,6 +214,25 @@ import Testing
     #expect(try await sumOnNewNode(of: cluster) == 1000)
   }
 
+  @Test func databaseIsRefusedIfAnotherHasCompletedItsAdoption() throws {
+    let founder = database()
+    let cluster = try makeCluster(founder)
+    var step: (disk: DiskState, database: Database.Contents)?
+    cluster[diskOf: 1].willMutate = {
+      if step == nil, founder.lastCheckpoint() != nil {
+        step = ($0, founder.committed.withLock { $0 })
+      }
+    }
+    _ = try cluster.leader()
+    let interrupted = try #require(step)
+    try restart(cluster, on: SimulatedDisk(interrupted.disk), founder, with: Database.Contents())
+    #expect(try cluster.perform(1) == 1)
+    try restart(cluster, on: cluster[diskOf: 1], founder, with: interrupted.database)
+    expectRefusal(by: 1, in: cluster)
+    try restart(cluster, on: SimulatedDisk(), founder, with: interrupted.database)
+    #expect(try cluster.perform(1) == 1001)
+  }
+
   @Test func onlyTheAdoptedDatabaseIsAcceptedWithoutACheckpoint() async throws {
     let founder = database()
     let cluster = try makeCluster(founder)

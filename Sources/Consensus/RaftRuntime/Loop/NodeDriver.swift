@@ -355,7 +355,20 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
         ReplicatedLogError(.invalidRequest, "node \(target) is shutting down; choose another voter")
       )
     }
-    member.membership.submit(change, status: peers.status(of: member), reply)
+    guard case .add = change, member.node.roleKind == .leader,
+      !member.comparisons.verdict.differing.isEmpty
+    else { return member.membership.submit(change, status: peers.status(of: member), reply) }
+    // Replaying the log has led to different states, so the new node needs a copy of this one.
+    takeSnapshot(
+      Reply { [self] result in
+        if case .failure(let error) = result { return reply.fail(error) }
+        let isScheduled = host.execute { [self] in
+          step(.distrustReplay)
+          guard let member = self.member(orFail: reply), reply.isPending else { return }
+          member.membership.submit(change, status: peers.status(of: member), reply)
+        }
+        if !isScheduled { reply.fail(.stopped) }
+      })
   }
 
   func takeSnapshot(_ reply: Reply<LogIndex>) {

@@ -131,7 +131,18 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       unverifiedTransactions = 2
       return 0
     }
-    guard stored.group != group else { return stored.index }
+    guard stored.group != group else {
+      // An interrupted adoption may have been completed with another database.
+      if let adopted = try snapshot()?.control.adoptedFingerprint,
+        adopted != control.adoptedFingerprint, stored.index > 0
+      {
+        throw NodeError(
+          code: .foreignDatabase,
+          message: "the cluster was founded on another database than this one, which was not "
+            + "modified. To replicate this one, \(NodeError.adoptionProcedure)")
+      }
+      return stored.index
+    }
     if stored.group.description == adoptedCluster, try isAdoptedDatabase() { return 0 }
     if let last = group.lastIndex(inheritedFrom: stored.group, by: incarnation) {
       guard stored.index <= last else {
@@ -319,7 +330,7 @@ extension StateReader {
 }
 
 extension NodeError {
-  private static let adoptionProcedure =
+  fileprivate static let adoptionProcedure =
     "start one node on it with an empty data directory, without `join` and without other "
     + "`members`, and then add nodes with empty databases"
 
