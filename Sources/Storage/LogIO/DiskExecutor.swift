@@ -67,19 +67,17 @@ package struct DiskExecutor: ~Copyable {
     }
   }
 
-  /// Returns a failure if `steps` use a segment that has been deleted or replaced. Writes and syncs
+  /// Returns a failure if an open segment has been deleted or replaced. Writes and syncs
   /// still succeed on such a file, but its entries vanish when it is closed.
   ///
-  /// A segment is checked every 250 ms, and before it is closed.
+  /// A segment is checked every 250 ms, and before `steps` that close it.
   package mutating func checkForDeletion(_ steps: [DiskStep], now: Duration) -> StepFailure? {
     let isDue = now >= nextDeletionCheck
     guard isDue || steps.contains(where: { if case .close = $0 { true } else { false } }) else {
       return nil
     }
-    for (name, file) in openFiles where name.hasSuffix(".wal") {
-      guard steps.contains(where: { $0.fileName == name }) else { continue }
-      nextDeletionCheck = now + .milliseconds(250)
-      guard file.isDeleted else { continue }
+    nextDeletionCheck = now + .milliseconds(250)
+    for (name, file) in openFiles where name.hasSuffix(".wal") && file.isDeleted {
       let error = StorageError(
         .sync, path: "\(directory.path)/\(name)", errno: .noSuchFileOrDirectory)
       return StepFailure(step: .sync(name), error: error)

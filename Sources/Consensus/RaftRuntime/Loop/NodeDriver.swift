@@ -355,8 +355,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
         ReplicatedLogError(.invalidRequest, "node \(target) is shutting down; choose another voter")
       )
     }
-    guard case .add = change, member.node.roleKind == .leader,
-      !member.comparisons.verdict.differing.isEmpty
+    guard case .add = change, member.node.roleKind == .leader, member.comparisons.hasFoundDifference
     else { return member.membership.submit(change, status: peers.status(of: member), reply) }
     // Replaying the log has led to different states, so the new node needs a copy of this one.
     takeSnapshot(

@@ -101,6 +101,15 @@ final class NodeStartup: @unchecked Sendable {
       if case .finished = state { return }
       switch result {
       case .success(let value): next(value)
+      case .failure(let error as LogError)
+      where error.code == .corrupt && applier.kind == .persistent:
+        let message =
+          "\(error.message). If no log of the cluster can be recovered, found a new cluster on the "
+          + "database with NodeConfiguration.adoptedCluster"
+        complete(
+          .failure(
+            LogError(.corrupt, message, storageError: error.storageError, findings: error.findings))
+        )
       case .failure(let error): complete(.failure(error))
       }
     }
