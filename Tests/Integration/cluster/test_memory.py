@@ -8,6 +8,7 @@ import pytest
 import redis
 
 from harness.cluster import Node
+from harness.process import process_status
 from harness.resp import Connection, encode
 
 pytestmark = pytest.mark.linux
@@ -122,6 +123,22 @@ def test_many_clients_that_do_not_read_cannot_exhaust_memory(cluster, requests):
             assert node.call("SET", "key", "value") == "OK"
     cluster.wait_until(lambda: node.try_call("GET", "large"), "large reads work again")
     cluster.stop()
+
+
+def test_idle_connections_cannot_exhaust_memory(cluster):
+    def resident_kib():
+        return int(process_status(node.process.pid)["VmRSS"].split()[0])
+
+    start(cluster, size=1)
+    node = cluster[1]
+    limit = int(node.call("CONFIG", "GET", "maxclients")[1])
+    assert 1000 <= limit < 5000
+    with contextlib.ExitStack() as stack:
+        before = resident_kib()
+        for _ in range(500):
+            client = stack.enter_context(Connection(node.client_port))
+            assert client.call(b"EXISTS", b"k" * 200_000) == b":0\r\n"
+        assert resident_kib() - before < 500 * 20
 
 
 def test_unread_replies_do_not_keep_deleted_streams(cluster):

@@ -381,6 +381,7 @@ KEY_WRITES = [
 STREAM_WRITES = [
     command("XADD other * f <value>; XREVRANGE other + - COUNT 1", "$N"),
     command("XADD other * max[f v]; XREVRANGE other + - COUNT 1", "$N"),
+    command("MULTI; queued x XGROUP DELCONSUMER log workers missing; EXEC", "*N"),
     command("max x XSETID log 1#", "+OK"),
     command("max x XGROUP SETID log g000000000001 %", "+OK"),
     command("100 x XRETENTION SETDEFAULT MAXLEN 1#; XRETENTION SETDEFAULT", "+OK"),

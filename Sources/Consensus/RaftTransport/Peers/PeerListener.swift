@@ -78,7 +78,8 @@ package final class PeerListener: @unchecked Sendable {
   ///   members.
   package func accept(_ channel: any Channel) throws {
     guard let delegate, ensureCapacity() else { throw FrameError(reason: "too many connections") }
-    let connection = InboundConnection(channel, turns.map { ReadPacer($0, queue: .otherPeers) })
+    let connection = InboundConnection(
+      channel, turns.map { ReadPacer($0, queue: .otherPeers, readBytes: 64 << 10) })
     connections.append(connection)
     channel.closeFuture.assumeIsolated().whenComplete { [self] _ in remove(connection) }
     if let pacer = connection.pacer { try channel.pipeline.syncOperations.addHandler(pacer) }

@@ -14,6 +14,8 @@ package final class ReadPacer: ChannelDuplexHandler {
 
   private let turns: TurnScheduler
   private(set) var queue: TurnScheduler.Queue
+  /// The size of the largest read. SwiftNIO keeps a buffer of that size until the connection closes.
+  private let readBytes: Int
   private var held = Deque<ByteBuffer>()
   private var isWaiting = false
   private var isReadPending = false
@@ -25,8 +27,8 @@ package final class ReadPacer: ChannelDuplexHandler {
   /// The limit on `TurnScheduler.heldBytes`, apart from one read per connection.
   private static let heldBytesMax = 64 << 20
 
-  package init(_ turns: TurnScheduler, queue: TurnScheduler.Queue) {
-    (self.turns, self.queue) = (turns, queue)
+  package init(_ turns: TurnScheduler, queue: TurnScheduler.Queue, readBytes: Int = 4 << 10) {
+    (self.turns, self.queue, self.readBytes) = (turns, queue, readBytes)
   }
 
   /// The most input to pass on at once. A Redis connection can pause within its input, but the
@@ -40,7 +42,7 @@ package final class ReadPacer: ChannelDuplexHandler {
   }
 
   package func handlerAdded(context: ChannelHandlerContext) {
-    limitReads(of: context.channel, count: 1, bytes: queue == .http ? pieceBytes : 64 << 10)
+    limitReads(of: context.channel, count: 1, bytes: readBytes)
   }
 
   /// Moves a connection whose handshake has finished to another queue. A member also reads more at a
@@ -53,8 +55,8 @@ package final class ReadPacer: ChannelDuplexHandler {
   /// Calls `completion` once the input that has arrived so far has been passed on, including the
   /// input in the socket. Does not call it if the input ends or the channel closes first.
   package func afterArrivedInput(of channel: any Channel, _ completion: @escaping () -> Void) {
-    let readBytes = held.reduce(passedBytes) { $0 + $1.readableBytes }
-    let bytes = max(readBytes, SocketCounters(of: channel).receivedBytes)
+    let heldEnd = held.reduce(passedBytes) { $0 + $1.readableBytes }
+    let bytes = max(heldEnd, SocketCounters(of: channel).receivedBytes)
     if bytes > passedBytes { mark = (bytes, completion) } else { completion() }
   }
 

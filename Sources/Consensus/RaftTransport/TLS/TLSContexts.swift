@@ -112,8 +112,13 @@ struct TLSContexts: Sendable {
     }
 
     func addServerHandler(_ channel: any Channel, for remote: ServerTLS.Remote) throws {
-      try channel.pipeline.syncOperations.addHandlers(
-        NIOSSLServerHandler(context: remote == .peer ? peers : clients), TLSErrorHandler())
+      // By default, an idle connection keeps a buffer for its largest write.
+      var buffers = NIOSSLHandler.Configuration()
+      buffers.maximumPreservedOutboundBufferCapacity = 16 << 10
+      let handler = NIOSSLServerHandler(
+        context: remote == .peer ? peers : clients, customVerificationCallback: nil,
+        configuration: buffers)
+      try channel.pipeline.syncOperations.addHandlers(handler, TLSErrorHandler())
     }
 
     func addClientHandler(_ channel: any Channel, host: String) throws {

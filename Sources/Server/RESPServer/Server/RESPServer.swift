@@ -151,7 +151,9 @@ package final class RESPServer: Service, @unchecked Sendable {
     // close the connection without one.
     guard service.clients.count - DescriptorBudget.rejectedClients < service.options.clientsMax
     else { throw ChannelError.ioOnClosedChannel }
-    let pacer = ReadPacer(service.turns, queue: host.tls == nil ? .clients : .handshakes)
+    let pacer = ReadPacer(
+      service.turns, queue: host.tls == nil ? .clients : .handshakes,
+      readBytes: service.options.readBytes)
     try channel.pipeline.syncOperations.addHandler(pacer)
     try host.tls?.addServerHandler(channel, for: .client)
     try channel.pipeline.syncOperations.addHandler(service.makeHandler())

@@ -39,6 +39,9 @@ package struct ServerOptions: Sendable {
   /// The node's `stateBytesMax`, which `ClientService` copies here for `CONFIG GET` and `INFO`.
   var maxmemory: Int?
 
+  /// The size of a connection's receive buffer.
+  private(set) var readBytes = 64 << 10
+
   /// The Redis version whose behavior the commands match.
   static let redisVersion = "7.0.15"
 
@@ -48,4 +51,12 @@ package struct ServerOptions: Sendable {
   }
 
   package mutating func limitClients(to count: Int) { clientsMax = min(clientsMax, count) }
+
+  /// Limits the connections so that they take at most `bytes` while they are idle. Smaller buffers
+  /// are preferred to fewer connections.
+  package mutating func limitClients(toBytes bytes: Int, usesTLS: Bool) {
+    func count() -> Int { bytes / (usesTLS ? 3 * readBytes + (104 << 10) : readBytes + (8 << 10)) }
+    while readBytes > 8 << 10, count() < clientsMax { readBytes /= 2 }
+    limitClients(to: count())
+  }
 }

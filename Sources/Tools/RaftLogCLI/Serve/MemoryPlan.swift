@@ -45,6 +45,8 @@ struct MemoryPlan {
   var keyspaceBytes: Int { availableBytes / 3 }
   /// The budget for the requests and replies of all clients. It fits a request of the maximum size.
   var clientBytes: Int { min(max(availableBytes / 6, 16 << 20), 1 << 30) }
+  /// The memory for the buffers that connections keep while they are idle.
+  var connectionBytes: Int { max(availableBytes / 6, 16 << 20) }
   /// The budget for building one reply, which takes up to four times as much memory.
   var replyBytes: Int { min(max(availableBytes / 24, 4 << 20), 64 << 20) }
   /// The cache of log entries for stream reads.

@@ -117,6 +117,7 @@ struct ServeSettings {
       server.leaderTimeout = leaderTimeout ?? server.leaderTimeout
       server.version = Program.version
       server.memoryBytesMax = memory.clientBytes
+      server.limitClients(toBytes: memory.connectionBytes, usesTLS: sources["tls-cert"] != nil)
       server.processStatistics = { memory.sampleProcess() }
       return server
     }
