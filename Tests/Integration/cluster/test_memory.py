@@ -141,6 +141,20 @@ def test_idle_connections_cannot_exhaust_memory(cluster):
         assert resident_kib() - before < 500 * 20
 
 
+def test_pending_records_can_be_claimed_after_they_have_used_the_reserve(cluster):
+    node = cluster.start("--maxmemory", "1MiB", size=1)[1]
+    pipeline(node, [b"XADD s * f v".split()] * 20_000)
+    node.call("XGROUP", "CREATE", "s", "g", 0)
+    read = "XREADGROUP GROUP g dead STREAMS s".split()
+    node.call(*read, ">")
+    with pytest.raises(redis.OutOfMemoryError):
+        node.call(*read, ">")
+    assert node.call(*read, 0)
+    ids = node.call(*"XAUTOCLAIM s g new 0 0 COUNT 20000 JUSTID".split())[1]
+    node.call("XACK", "s", "g", *ids)
+    assert node.call(*read, ">")
+
+
 def test_unread_replies_do_not_keep_deleted_streams(cluster):
     start(cluster, size=1)
     node = cluster[1]

@@ -38,7 +38,7 @@ package struct Claim: Hashable, Sendable {
   fileprivate var time = DeliveryTime.idle(0)
   fileprivate var deliveryCount: Int64?
   /// Whether to claim records that are not pending.
-  fileprivate var isForced = false
+  package private(set) var isForced = false
   fileprivate var lastID = StreamID.min
 
   init(_ arguments: inout Arguments) throws(CommandError) {

@@ -1,6 +1,10 @@
 import RESPCodec
 
 extension StreamRead {
+  package var addsPendingRecords: Bool {
+    consumer?.acknowledges == true && sources.contains { $0.position == .undelivered }
+  }
+
   /// An upper bound on the memory that an `XREADGROUP` adds to the keyspace.
   package var growthBytesMax: Int {
     guard let consumer else { return 0 }

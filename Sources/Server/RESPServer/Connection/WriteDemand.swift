@@ -2,8 +2,23 @@ import RESPKeyspace
 
 /// What the writes among some commands ask of the keyspace.
 struct WriteDemand {
-  /// See `WriteCommand.canGrow`.
-  private(set) var canGrow = false
+  /// What a command can add to the keyspace.
+  enum Growth: Comparable {
+    case nothing, consumers, pendingRecords, data
+
+    /// The size of the keyspace up to which such a command is admitted. Consumers must be able to
+    /// drain a full keyspace, and to claim the records that have used up their reserve.
+    func limit(maxmemory: Int) -> Int {
+      switch self {
+      case .nothing: .max
+      case .consumers: maxmemory + min(maxmemory / 4 + (8 << 20), .max - maxmemory)
+      case .pendingRecords: maxmemory + min(maxmemory / 8, .max - maxmemory)
+      case .data: maxmemory
+      }
+    }
+  }
+
+  private(set) var growth = Growth.nothing
   /// The number of streams from which the commands read or claim records for a consumer.
   private(set) var deliveryCount = 0
   /// The memory that those deliveries can add to the keyspace. It also stands for their work.
@@ -12,16 +27,19 @@ struct WriteDemand {
   private(set) var lookupCount = 0
 
   mutating func add(_ write: WriteCommand) {
-    canGrow = canGrow || write.canGrow
+    if write.canGrow { growth = .data }
     switch write {
     case .session(.perform(let inner, _)): add(inner)
     case .readGroup(let read):
+      growth = max(growth, read.addsPendingRecords ? .pendingRecords : .consumers)
       deliveryCount += read.sources.count
       deliveryBytes += read.growthBytesMax
     case .autoClaim(let claim):
+      growth = max(growth, .consumers)
       deliveryCount += 1
       deliveryBytes += claim.growthBytesMax
     case .claim(let claim):
+      growth = max(growth, claim.isForced ? .pendingRecords : .consumers)
       deliveryCount += 1
       lookupCount += claim.ids.count
     case .deleteRecords(_, let ids): lookupCount += ids.count

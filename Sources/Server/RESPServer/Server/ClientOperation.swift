@@ -185,7 +185,7 @@ final class ClientOperation: @unchecked Sendable {
       work = .write(admitted.encodeEntry(at: service.host.wallClockMilliseconds), count: count)
       start()
     case .wait: service.admission.wait(with: batch, for: self)
-    case .check(let limit, let rejectsDeliveries):
+    case .check(let limit, let growth):
       // Checks must not repeat forever while other writes move the keyspace across the limit. After
       // one check, this node is up to date, so its own observation justifies a rejection.
       let wasFull = wasChecked && service.admission.isSynchronized
@@ -195,9 +195,7 @@ final class ClientOperation: @unchecked Sendable {
         case .success(let machine):
           let isFull = wasFull || machine.keyspace.usedBytes > limit
           let requests = batch.requests.prefix { request in
-            let demand = batch.demand(of: request)
-            return !request.isWrite || demand.canGrow
-              || rejectsDeliveries && demand.deliveryCount > 0
+            !request.isWrite || batch.demand(of: request).growth >= growth
           }
           let output = isFull ? reject(Array(requests), of: batch, machine) : nil
           finishAttempt(with: .checked(machine.usage, output))

@@ -10,9 +10,6 @@ import RaftLog
 /// writes in flight. A write that does not fit only because of those writes waits for them. A write
 /// is rejected only after a linearizable read has confirmed that the keyspace is over the limit.
 ///
-/// Deliveries to consumer groups may exceed the limit by an eighth, so that consumers can still drain
-/// a stream that has filled the memory.
-///
 /// Every wait ends. Nothing is reserved for a later write while an earlier one waits, and the first
 /// one waits only while something is reserved. Each write in flight ends its reservation.
 ///
@@ -24,9 +21,8 @@ final class WriteAdmission: @unchecked Sendable {
     /// Call `wait`, because earlier writes may use the remaining memory.
     case wait
     /// Read the keyspace linearizably and call `synchronize`. If the keyspace is larger than
-    /// `limit`, reject the requests that can add data, and perhaps those that can deliver records.
-    /// Otherwise decide again.
-    case check(limit: Int, rejectsDeliveries: Bool)
+    /// `limit`, reject the requests with at least the given growth. Otherwise decide again.
+    case check(limit: Int, rejecting: WriteDemand.Growth)
   }
 
   private let node: ClusterNode
@@ -78,14 +74,13 @@ final class WriteAdmission: @unchecked Sendable {
     // As in Redis, a command is allowed if it starts within the limit, even if it ends beyond it.
     var (count, growth, hasWrite) = (0, 0, false)
     for request in batch.requests {
-      let demand = batch.demand(of: request)
-      let canGrow = demand.canGrow
-      if canGrow || demand.deliveryCount > 0 {
-        let limit = canGrow ? limit : limit + min(limit / 8, .max - limit)
+      let kind = batch.demand(of: request).growth
+      if kind != .nothing {
+        let limit = kind.limit(maxmemory: limit)
         let available = available(below: limit)
         guard isFirst, reservedBytes + growth <= available else {
           if hasWrite { break }
-          if available < 0 { return .check(limit: limit, rejectsDeliveries: !canGrow) }
+          if available < 0 { return .check(limit: limit, rejecting: kind) }
           if isFirst { awaitedBytes = available }
           return .wait
         }
