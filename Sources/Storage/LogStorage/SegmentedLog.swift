@@ -178,7 +178,8 @@ public final class SegmentedLog: Sendable {
     do {
       plan = try LogOpener.open(
         directory, options: options.engine, group: options.group, seed: seed, reporter: reporter
-      ) { log throws(LogError) in selector = try StandaloneSnapshots.select(for: log, in: directory)
+      ) { log throws(LogError) in
+        selector = try StandaloneSnapshots.select(for: log.manifest, in: directory)
       }
       findings = plan.findings
       for var finding in selector?.findings ?? [] {

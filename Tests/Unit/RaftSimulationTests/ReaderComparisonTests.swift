@@ -241,6 +241,27 @@ private struct ReplacedLog {
     }
   }
 
+  /// The snapshot of a standalone log is followed by the damage, and that of a member retains it.
+  @Test(arguments: [false, true])
+  func repairLeavesNoGapAfterASnapshot(isMember: Bool) throws {
+    let log = try ReplacedLog(isMember: isMember, firstIndex: 10)
+    let disk = SimulatedDisk(try log.damaged("segment 0, frame 5 payload flipped"))
+    let header = SnapshotHeader(
+      group: try #require(DirectoryEvidence.collect(disk).vote).group, uid: UID(high: 1, low: 1),
+      name: SnapshotName(index: isMember ? 12 : 9, term: 2), configurationIndex: 0,
+      configuration: Bytes(), boundary: LogPosition(term: 2, index: 9))
+    _ = try SnapshotWriter.write({ try $0.write(Bytes("state")) }, header: header, in: disk) {}
+    try disk.rename(SnapshotWriter.temporaryFileName, to: header.name.description)
+    var random = SplitMix64(seed: 1)
+    let plan = try? RepairPlan.make(
+      for: Diagnosis(try DirectoryEvidence.collect(disk, depth: .full)), in: disk,
+      accepting: [Loss(first: 1)], keep: .before, using: &random)
+    #expect(plan?.losses == (isMember ? nil : [Loss(10...22)]))
+    var executor = DiskExecutor(directory: disk)
+    try executor.run(plan?.steps ?? [])
+    #expect(try DirectoryEvidence.collect(disk).manifest?.state.firstIndex == 10)
+  }
+
   @Test(arguments: ["snapshot-21-7", "snapshot-30-7"])
   func noReaderSucceedsIfASnapshotSupersedesTheLog(name: String) throws {
     let log = try ReplacedLog(isMember: true)

@@ -71,15 +71,34 @@ struct RepairPlanner {
     // If the manifests disagree, use the lower first index, which keeps more entries.
     let recordedStart = manifests.map(\.firstIndex).min()
     let start = rebuildsManifest ? recordedStart ?? first.firstIndex : state.firstIndex
-    let kept = chain.select(keep, from: start, isCompacted: recordedStart != nil)
+    let snapshot = newestSnapshot
+    let firstNeeded = snapshot.map { max($0.boundary.index + 1, recordedStart ?? 0) } ?? .max
+    let isMember = evidence.belongsToNode
+    func select(_ side: RepairPlan.Keep) -> SegmentChain.Selection {
+      let kept = chain.select(side, from: start, isCompacted: recordedStart != nil)
+      // The snapshot is the part of the log before the damage, and no gap may follow it.
+      guard side == .before, !isMember, start <= firstNeeded, firstNeeded < kept.first else {
+        return kept
+      }
+      let rest = Loss(first: start, last: max(kept.first - 1, kept.last))
+      return .init(first: start, last: start - 1, losses: Loss.merged(kept.losses + [rest]))
+    }
+    let kept = select(keep)
+    if let snapshot, isMember, firstNeeded < kept.first, firstNeeded <= snapshot.position.index {
+      // A leader never sends the entries before the start of a follower's log.
+      throw LogError(
+        .corrupt,
+        "\(evidence.path) was not modified: the repair would drop entry \(firstNeeded), which the "
+          + "state retains; start the node so that it repairs itself, or run `raftlog recover-quorum`"
+      )
+    }
     // Include the ambiguous tail that the next recovery will discard. If the manifest is being
     // rebuilt, the chain's losses already include that tail.
     let tail = chain.links.last.map { diagnosis.ambiguousLosses(in: $0.fileName) } ?? []
     let tailLosses = rebuildsManifest ? [] : tail
     losses = Loss.merged(kept.losses + tailLosses)
     let choices = RepairPlan.Keep.allCases.map { side in
-      let selection = chain.select(side, from: start, isCompacted: recordedStart != nil)
-      return RepairPlan.Choice(keep: side, losses: Loss.merged(selection.losses + tailLosses))
+      RepairPlan.Choice(keep: side, losses: Loss.merged(select(side).losses + tailLosses))
     }
     if Set(choices.map(\.losses)).count > 1 { self.choices = choices }
     try findStaleEntries(in: kept)
@@ -88,6 +107,11 @@ struct RepairPlanner {
     try RecoveryPlan.requireRoundTrip(state, number: lastEditNumber + 1, path: evidence.path)
     try requireCounterMargin(chain, through: kept.last)
     try requireConsistentTerms(through: kept.last)
+  }
+
+  private var newestSnapshot: SnapshotHeader? {
+    evidence.files.compactMap { SnapshotName($0.name) }.sorted(by: >)
+      .compactMap { try? SnapshotContent($0.description, in: directory).header }.first
   }
 
   /// Sets `stale` to the kept entries that are in doubt.

@@ -55,10 +55,10 @@ package final class StandaloneSnapshots: Sendable {
   ///
   /// - Throws: If the directory has snapshots, but no valid one reaches the start of a trimmed log.
   package static func select(
-    for log: OpenedLog, in directory: any StorageDirectory
+    for manifest: ManifestState, in directory: any StorageDirectory
   ) throws(LogError) -> SnapshotSelector<SnapshotName> {
-    let selector = try SnapshotSelector(group: log.manifest.group, in: directory) { $0.header.name }
-    let first = log.manifest.firstIndex
+    let selector = try SnapshotSelector(group: manifest.group, in: directory) { $0.header.name }
+    let first = manifest.firstIndex
     let hasSnapshots = selector.newest != nil || !selector.corrupt.isEmpty
     guard hasSnapshots, selector.newest?.index ?? 0 < first - 1 else { return selector }
     let reasons = selector.corrupt.map { "\($0.name) is corrupt (\($0.reason)); " }.joined()

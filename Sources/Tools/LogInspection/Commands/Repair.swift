@@ -89,10 +89,18 @@ struct Repair: InspectCommand {
     _ diagnosis: Diagnosis, in directory: any StorageDirectory
   ) throws -> RepairPlan {
     var generator = SystemRandomNumberGenerator()
-    return try RepairPlan.make(
+    let plan = try RepairPlan.make(
       for: diagnosis, in: directory, accepting: acceptLoss.map(\.loss), acceptsStale: acceptStale,
       keep: keep,
       using: &generator)
+    let evidence = diagnosis.evidence
+    if plan.isNoOp, !evidence.isLive,
+      let refusal = Self.refusal(of: directory, isNode: evidence.belongsToNode)
+    {
+      throw CommandFailure(
+        ExitStatus(refusal: refusal), "this command cannot repair the log: \(refusal)")
+    }
+    return plan
   }
 
   private func collectEvidence(_ directory: any StorageDirectory) throws -> DirectoryEvidence {
@@ -246,7 +254,8 @@ struct Repair: InspectCommand {
       if isNode {
         _ = try NodeOpener.dryRun(directory, recovery: &recovery)
       } else {
-        _ = try StandaloneSnapshots.select(for: LogOpener.dryRun(directory).opened, in: directory)
+        _ = try StandaloneSnapshots.select(
+          for: LogOpener.dryRun(directory).opened.manifest, in: directory)
       }
       return nil
     } catch {

@@ -2,6 +2,7 @@ import ArgumentParser
 import LogFormat
 import LogIO
 import LogRecovery
+import LogStorage
 import RaftLogToolSupport
 import SystemPackage
 
@@ -67,6 +68,15 @@ struct Salvage: InspectCommand {
   /// Returns the trimmed entries that no valid snapshot covers, and says where to look for them.
   private static func lostWithSnapshot(_ log: Inspection) throws -> [Loss] {
     guard !log.isDetached, log.firstIndex > 1 else { return [] }
+    if !log.isNode, let manifest = log.manifest {
+      do throws(LogError) {
+        _ = try StandaloneSnapshots.select(for: manifest, in: log.directory)
+        return []
+      } catch {
+        Output.printDiagnostic(error.message)
+        return [Loss(1...log.firstIndex - 1)]
+      }
+    }
     return try Assessment(log, isDeep: false).findings.compactMap { finding in
       guard finding.verdict == .snapshotLost, let first = finding.firstIndex else { return nil }
       Output.printDiagnostic("\(finding); `walinspect dump` shows any that are still on disk")
