@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from harness.cluster import HOST
+from harness.cluster import HOST, free_port
 from harness.log import Log
 from harness.process import process_status, wait_until, walinspect
 from harness.resp import Connection, encode
@@ -304,9 +304,12 @@ def test_node_with_data_of_another_cluster_is_rejected(cluster):
     node = cluster.start()[3]
     node.kill()
     own_log, node.log = node.log, Log("foreign")
+    # A founder that the old cluster reaches would refuse to start.
+    own_port, node.peer_port = node.peer_port, free_port()
     node.start(peers=[node])
     wait_until(lambda: node.try_call("RAFT", "LEADER") == 3, "the node bootstraps a cluster")
     node.kill()
+    node.peer_port = own_port
     groups = [
         walinspect("stat", "--json", log, status=None).records[0]["group"]
         for log in (own_log, node.log)

@@ -33,6 +33,17 @@ import Testing
     #expect(try codec.decode(Bytes(encoder.encode(value))) == value, sourceLocation: sourceLocation)
   }
 
+  @Test func nestedOptionalKeepsItsNil() throws {
+    struct Patch: Codable, Equatable {
+      var name: String??
+      var sizes: [Int: Data?]? = [1: Data([1]), 2: nil]
+    }
+    let patches = [Patch(name: .some(nil)), Patch(name: nil), Patch(name: "a")]
+    try expectRoundTrip(patches)
+    let tolerant = LogCodec.json([Patch].self, ignoringUnknownFields: true)
+    #expect(try tolerant.decode(tolerant.encode(patches)) == patches)
+  }
+
   // MARK: Unknown and missing fields
 
   @Test(arguments: [

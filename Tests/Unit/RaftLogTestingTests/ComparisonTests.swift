@@ -10,6 +10,7 @@ import Testing
 
     struct Contents: Codable {
       var rows: [Int] = []
+      var firstRetained: LogIndex?
       var checkpoint: [Int: [UInt8]] = [:]
     }
 
@@ -19,6 +20,7 @@ import Testing
     let calls = Mutex((captures: 0, hashes: 0))
 
     func hasData() -> Bool { contents.withLock { !$0.rows.isEmpty } }
+    func firstRetainedIndex() -> LogIndex? { contents.withLock { $0.firstRetained } }
 
     func lastCheckpoint() -> Checkpoint? {
       Checkpoint(rows: contents.withLock { $0.checkpoint.map { .init(id: $0, value: $1) } })
@@ -140,7 +142,9 @@ import Testing
     #expect(try await cluster.run { try await comparison.value }.isConsistent)
   }
 
-  @Test func nodeThatIsAddedAfterADifferenceCopiesTheLeader() async throws {
+  @Test(arguments: [nil, 1] as [LogIndex?])
+  func nodeThatIsAddedAfterADifferenceCopiesTheLeader(firstRetained: LogIndex?) async throws {
+    for table in tables.values { table.contents.withLock { $0.firstRetained = firstRetained } }
     let cluster = try TestCluster { [tables] in
       var configuration = $0
       configuration.options.snapshots = SnapshotPolicy()

@@ -96,4 +96,7 @@ package struct AppliedState: Sendable {
   package var snapshotBytes: Int?
   /// Set only for a plain replicated log.
   package var retention: RetentionState?
+
+  /// Entry 1 is never a command, so a state machine cannot keep it from being compacted.
+  static let firstCommandIndex: LogIndex = 2
 }

@@ -364,6 +364,11 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
         let isScheduled = host.execute { [self] in
           step(.distrustReplay)
           guard let member = self.member(orFail: reply), reply.isPending else { return }
+          guard member.node.status.compacted > 0 || !applier.hasInitialState else {
+            let message =
+              "nothing was changed: a reader or the archive still needs entry 1; retry later"
+            return reply.fail(ReplicatedLogError(.overloaded, message))
+          }
           member.membership.submit(change, status: peers.status(of: member), reply)
         }
         if !isScheduled { reply.fail(.stopped) }

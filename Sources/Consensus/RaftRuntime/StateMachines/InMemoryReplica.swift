@@ -64,7 +64,8 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
 
   package func summary(at index: LogIndex) -> AppliedState {
     AppliedState(
-      index: index, firstRetained: machine.firstRetainedIndex,
+      index: index,
+      firstRetained: machine.firstRetainedIndex.map { max($0, AppliedState.firstCommandIndex) },
       snapshotBytes: snapshotBytes?(machine))
   }
 

@@ -289,7 +289,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
 
   package func summary(at index: LogIndex) -> AppliedState {
-    AppliedState(index: index, firstRetained: firstRetained)
+    AppliedState(
+      index: index, firstRetained: firstRetained.map { max($0, AppliedState.firstCommandIndex) })
   }
 
   package func capture() throws -> StateCapture {

@@ -14,7 +14,7 @@ struct JSONCoder<Value: Codable>: Sendable {
   func encode(_ value: Value) throws -> Data {
     let text = try encoder.encode(value)
     // `JSONEncoder` writes `Decimal.nan` as a bare word, which no program could read again.
-    if text.containsNaN, (try? decoder.decode(AnyValue.self, from: text)) == nil {
+    if text.contains(word: 0x4E_614E), (try? decoder.decode(AnyValue.self, from: text)) == nil {
       let message = "a Decimal is NaN, which JSON cannot store; check for a division by zero"
       throw EncodingError.invalidValue(
         Decimal.nan, .init(codingPath: [], debugDescription: message))
@@ -39,11 +39,14 @@ struct JSONCoder<Value: Codable>: Sendable {
       try JSONOutline.check(Value.self, text: text, written: nil)
       throw DecodingError.typeMismatch(type, context)
     }
-    if ignoringUnknownFields { return value }
+    if ignoringUnknownFields {
+      guard text.contains(word: 0x3A_6E75) else { return value }  // The start of ":null".
+      return (try? JSONOutline.check(Value.self, text: text, written: nil)) ?? value
+    }
     // A value that reproduces its text, in any order, has lost nothing and needs no slow check.
     let written = try encoder.encode(value)
     if written != text, written.unorderedHash != text.unorderedHash {
-      try JSONOutline.check(Value.self, text: text, written: written)
+      return try JSONOutline.check(Value.self, text: text, written: written) ?? value
     }
     return value
   }
@@ -55,12 +58,13 @@ private struct AnyValue: Decodable {
 }
 
 extension Data {
-  fileprivate var containsNaN: Bool {
+  /// Searches for three bytes, given as a big-endian number.
+  fileprivate func contains(word: UInt32) -> Bool {
     var window: UInt32 = 0
     let bytes = span
     for i in bytes.indices {
       window = (window << 8 | UInt32(bytes[i])) & 0xFF_FFFF
-      if window == 0x4E_614E { return true }
+      if window == word { return true }
     }
     return false
   }

@@ -25,6 +25,8 @@ final class JSONOutline: Decodable {
   var isRead = false
   /// Whether `allKeys` had to omit this field, which is how an enum overlooks an unknown case.
   var isOmitted = false
+  /// Whether this `null` is the `.some(nil)` of a nested optional.
+  var isNestedNil = false
 
   init(from decoder: any Decoder) throws {
     if let object = try? decoder.container(keyedBy: Key.self) {
@@ -48,16 +50,22 @@ final class JSONOutline: Decodable {
   ///   - written: The decoded value, encoded again, or `nil` to skip the search for unread fields.
   ///     A type can write a field that it never reads, such as a `let` with an initial value.
   ///     That loses nothing only if it writes the stored value.
-  static func check<Value: Decodable>(_ type: Value.Type, text: Data, written: Data?) throws {
+  /// - Returns: The value if it has a `.some(nil)`, which `JSONDecoder` loses.
+  @discardableResult
+  static func check<Value: Decodable>(_ type: Value.Type, text: Data, written: Data?) throws
+    -> Value?
+  {
     let outline = try parse(text)
     let root = try JSONDecoder().decode(Root.self, from: text).decoder
+    var corrected: Value?
     do {
-      _ = try TrackingDecoder(base: root, outline: outline).decode(type)
+      let value = try TrackingDecoder(base: root, outline: outline).decode(type)
+      if outline.hasNestedNil { corrected = value }
     } catch DecodingError.typeMismatch where !outline.paths(where: \.isOmitted).isEmpty {
       try reject(outline.paths(where: \.isOmitted))
     }
     let unread = outline.paths { !$0.isRead }
-    guard !unread.isEmpty, let written else { return }
+    guard !unread.isEmpty, let written else { return corrected }
     var known: Set<[String]> = []
     try parse(written).visit { path, value in
       known.insert(value.identity(at: path))
@@ -67,7 +75,10 @@ final class JSONOutline: Decodable {
       !known.contains(path.reduce(outline) { $0.children[$1]! }.identity(at: path))
     }
     try reject(lost)
+    return corrected
   }
+
+  private var hasNestedNil: Bool { isNestedNil || children.values.contains(where: \.hasNestedNil) }
 
   /// Gives access to the decoder of a whole text, which stays valid after `decode` returns.
   private struct Root: Decodable {

@@ -51,6 +51,16 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
       try field(key).decode(type)
     }
 
+    /// The standard implementation turns the `.some(nil)` of a nested optional into `nil`.
+    func decodeIfPresent<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value? {
+      guard contains(key) else { return nil }
+      if try decodeNil(forKey: key) {
+        guard type is any OptionalValue.Type else { return nil }
+        read(key.stringValue)?.isNestedNil = true
+      }
+      return .some(try decode(type, forKey: key))
+    }
+
     // The protocol's default implementations for these two types always throw.
     func decode(_ type: Int128.Type, forKey key: Key) throws -> Int128 {
       try .init(from: field(key))
@@ -136,3 +146,7 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     }
   }
 }
+
+private protocol OptionalValue {}
+
+extension Optional: OptionalValue {}
