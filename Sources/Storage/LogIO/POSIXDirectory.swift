@@ -13,7 +13,7 @@ import SystemPackage
 public final class POSIXDirectory: StorageDirectory {
   /// The path that the directory was opened with.
   public let path: String
-  private let descriptor: Int32
+  let descriptor: Int32
 
   /// Opens the directory at `path`.
   ///
@@ -47,7 +47,7 @@ public final class POSIXDirectory: StorageDirectory {
       // `O_NONBLOCK` prevents the call from hanging if the file is a FIFO.
       unsafe openat(self.descriptor, name, flags | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK, 0o644)
     }
-    let file = POSIXFile(descriptor: descriptor, path: fullPath)
+    let file = POSIXFile(descriptor: descriptor, path: fullPath, name: name, in: self)
     try requireRegular(descriptor, .open, fullPath)
     return file
   }

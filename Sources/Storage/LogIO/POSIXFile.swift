@@ -15,6 +15,8 @@ import SystemPackage
 final class POSIXFile: StorageFile {
   private let descriptor: Int32
   private let path: String
+  private let name: String
+  private let directory: POSIXDirectory
   /// A second descriptor, opened lazily with `O_DIRECT`. The value is -1 before the first attempt
   /// and -2 if direct I/O is unavailable.
   private let cachedDirectDescriptor = Atomic<Int32>(-1)
@@ -25,7 +27,8 @@ final class POSIXFile: StorageFile {
   /// The minimum size at which a buffered write starts writeback immediately.
   private static let writebackBytesMin = 256 << 10
 
-  init(descriptor: Int32, path: String) {
+  init(descriptor: Int32, path: String, name: String, in directory: POSIXDirectory) {
+    (self.name, self.directory) = (name, directory)
     self.descriptor = descriptor
     self.path = path
   }
@@ -196,8 +199,11 @@ final class POSIXFile: StorageFile {
   }
 
   var isDeleted: Bool {
-    var status = stat()
-    return unsafe fstat(descriptor, &status) == 0 && status.st_nlink == 0
+    var (opened, named) = (stat(), stat())
+    guard unsafe fstatat(directory.descriptor, name, &named, 0) == 0 else {
+      return lastError() == .noSuchFileOrDirectory
+    }
+    return unsafe fstat(descriptor, &opened) == 0 && opened.st_ino != named.st_ino
   }
 
   func truncate(to size: Int) throws(StorageError) {

@@ -105,7 +105,7 @@ public protocol StorageFile: AnyObject, Sendable {
   /// Extends the file to `size` with preallocated space that reads as zeros (`fallocate`). Fails
   /// with `ENOSPC` if the disk is full.
   func extendWithZeros(to size: Int) throws(StorageError)
-  /// Whether the file has been deleted or replaced since it was opened.
+  /// Whether the file has been deleted, renamed or replaced since it was opened.
   var isDeleted: Bool { get }
 }
 
