@@ -67,6 +67,20 @@ import Testing
     #expect(try clients.allSatisfy { try replies($0).hasPrefix(reply) })
   }
 
+  @Test func slowTransactionsAreProposedOnlyAsFastAsTheyAreApplied() async throws {
+    _ = try connect(sending: "SET a 1")
+    cluster.advance(by: .milliseconds(100))
+    cluster.host(of: follower).stall(.stateMachine, until: world.now + 1_000_000_000)
+    let node = cluster[leader]
+    let before = try await cluster.run { try await node.status()!.last.index }
+    let clients = try (0..<100).map { _ in try connect(sending: "MULTI\nINCR n\nKEYS n\nEXEC") }
+    cluster.advance(by: .milliseconds(200))
+    #expect(try await cluster.run { try await node.status()!.last.index } == before + 8)
+    for client in clients[8..<50] { client.close(promise: nil) }
+    cluster.advance(by: .seconds(2))
+    #expect(try replies(clients[99]).contains(":58"))
+  }
+
   @Test func steadyFlowOfRetriesDoesNotPostponeTheFirst() {
     var hasRetried = false
     for _ in 0..<60 {

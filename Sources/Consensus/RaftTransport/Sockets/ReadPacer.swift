@@ -25,7 +25,7 @@ package final class ReadPacer: ChannelDuplexHandler {
   private var mark: (bytes: Int, completion: () -> Void)?
 
   /// The limit on `TurnScheduler.heldBytes`, apart from one read per connection.
-  private static let heldBytesMax = 64 << 20
+  private static let heldBytesMax = 16 << 20
 
   package init(_ turns: TurnScheduler, queue: TurnScheduler.Queue, readBytes: Int = 4 << 10) {
     (self.turns, self.queue, self.readBytes) = (turns, queue, readBytes)
@@ -72,9 +72,10 @@ package final class ReadPacer: ChannelDuplexHandler {
     turns.heldBytes += bytes.readableBytes
     held.append(bytes)
     // SwiftNIO reads a half-closed socket to its end, even if no read was requested.
-    guard isWaiting, turns.heldBytes > Self.heldBytesMax else { return }
-    while !held.isEmpty { passPiece(context) }
-    context.fireChannelReadComplete()
+    // Only closing it stops that.
+    guard turns.heldBytes > Self.heldBytesMax, held.count > 2, queue != .members else { return }
+    while let bytes = held.popFirst() { turns.heldBytes -= bytes.readableBytes }
+    context.close(promise: nil)
   }
 
   package func channelReadComplete(context: ChannelHandlerContext) {

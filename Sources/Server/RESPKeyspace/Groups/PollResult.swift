@@ -41,14 +41,22 @@ extension Keyspace {
         // One new record is enough to show a change. A pending record is not, because it may have
         // been deleted.
         if read.sources.allSatisfy({ $0.position == .undelivered }) { deliveryBudget = 1 }
-        let perStream = min(read.count ?? .max, deliveryBudget) * stepsPerDelivery + stepsPerStream
+        var count = min(read.count ?? .max, deliveryBudget)
+        if count > 1, read.sources.count == 1, let consumer = read.consumer {
+          let group = try? stream(read.sources[0].key)?.groups[consumer.group]
+          count = min(count, group?.consumers[consumer.name]?.pending.count ?? 0)
+        }
+        let perStream = count * stepsPerDelivery + stepsPerStream
         guard read.sources.count * perStream <= stepsMax else { return .tooSlow }
         reply = try apply(read)
       case .claim(let claim):
         guard claim.ids.count * stepsPerDelivery <= stepsMax else { return .tooSlow }
         reply = try apply(claim, at: now)
       case .autoClaim(let claim):
-        guard min(claim.count, deliveryBudget) * stepsPerDelivery <= stepsMax else {
+        let group = try? stream(claim.target.key)?.groups[claim.target.group]
+        guard
+          min(claim.count, deliveryBudget, group?.pending.count ?? 0) * stepsPerDelivery <= stepsMax
+        else {
           return .tooSlow
         }
         reply = try apply(claim, at: now)

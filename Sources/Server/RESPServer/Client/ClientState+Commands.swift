@@ -134,12 +134,12 @@ extension ClientState {
   // MARK: Transactions
 
   private mutating func queue(_ arguments: [[UInt8]]) throws(CommandError) -> Reply {
-    var (reply, write): (Reply?, WriteCommand?)
+    var (reply, parsed): (Reply?, Command?)
     do throws(CommandError) {
       if let command = ServerCommand(rawValue: arguments[0].lowercasedString) {
         reply = command == .unwatch ? .ok : try echo(command, arguments)
-      } else if case .write(let command) = try Command(arguments) {
-        write = command
+      } else {
+        parsed = try Command(arguments)
       }
     } catch {
       guard !error.isAboutSubcommand else { throw error }
@@ -147,7 +147,7 @@ extension ClientState {
       // reply. The command never enters the log.
       reply = error.reply
     }
-    transaction?.add(arguments, write: write, reply: reply)
+    transaction?.add(arguments, parsed: parsed, reply: reply)
     try transaction?.checkLimits(bytesMax: options.requestBytesMax)
     return .simple("QUEUED")
   }

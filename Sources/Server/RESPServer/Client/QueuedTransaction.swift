@@ -31,14 +31,15 @@ struct QueuedTransaction {
   ///
   /// - Parameters:
   ///   - command: The arguments.
-  ///   - write: The parsed command, if it is a write.
+  ///   - parsed: The parsed command, if it is a valid keyspace command.
   ///   - reply: The reply if it is already known, or `nil` if the node must execute the command.
-  mutating func add(_ command: [[UInt8]], write: WriteCommand? = nil, reply: Reply?) {
+  mutating func add(_ command: [[UInt8]], parsed: Command? = nil, reply: Reply?) {
     guard !isAborted else { return }
     if let reply { precomputedReplies.append((count, reply)) } else { commands.append(command) }
     memoryBytes += command.memoryBytes
     argumentCount += command.count
-    guard let write else { return }
+    if case .read(let read)? = parsed, read.isScan { demand.hasScan = true }
+    guard case .write(let write)? = parsed else { return }
     demand.add(write)
     isWrite = true
   }
@@ -53,7 +54,8 @@ struct QueuedTransaction {
     try check(memoryBytes, bytesMax, "bytes")
     try check(count, Self.countMax, "commands")
     try check(demand.deliveryCount, StreamRead.sourcesMax, "group reads and claims")
-    try check(demand.lookupCount, Self.countMax, "IDs in XCLAIM and XDEL")
+    try check(
+      demand.deliveryCount + demand.lookupCount, 16_384, "stream operations other than XADD")
   }
 
   /// Makes a session cover the transaction. Every replica must then record its reply.

@@ -85,7 +85,7 @@ struct ConnectionStateMachine: ~Copyable {
   private var isEvaluatingReplies = false
   private var lastTicketNumber: UInt64 = 0
   /// The memory used by the in-flight operation or its remainder, in bytes.
-  private var operationBytes = 0
+  private(set) var operationBytes = 0
   /// Whether the connection ignores new input and closes after its last reply.
   private(set) var isClosing = false
   /// The number of requests processed so far.

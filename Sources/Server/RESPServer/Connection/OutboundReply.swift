@@ -31,7 +31,7 @@ enum OutboundReply: Sendable {
     }
   }
 
-  private static let smallBytesMax = 16 << 10
+  static let smallBytesMax = 16 << 10
   /// The maximum size of a bulk string reply, in bytes. It equals `Keyspace.stringBytesMax`.
   private static let valueBytesMax = 512 << 20
   private static let aggregateBytesMax = 64 << 20
@@ -46,13 +46,16 @@ enum OutboundReply: Sendable {
 
   /// Like `init(_:_:)`, but also limits the reply to `bytesMax` and passes the size of a large
   /// reply to `reserve` before encoding it. Returns `nil` if `reserve` returns `false`.
-  init?(_ reply: Reply, _ version: ProtocolVersion, bytesMax: Int, reserve: (Int) -> Bool) {
+  init?(
+    _ reply: Reply, _ version: ProtocolVersion, bytesMax: Int,
+    smallBytesMax: Int = Self.smallBytesMax, reserve: (Int) -> Bool
+  ) {
     let size = reply.estimatedSize
     let typeLimit = if case .bulk = reply { Self.valueBytesMax } else { Self.aggregateBytesMax }
     let limit = min(typeLimit, bytesMax - Self.smallBytesMax)
     var hasRecords = false
     reply.forEachDeferred { _ in hasRecords = true }
-    if size <= Self.smallBytesMax {
+    if size <= smallBytesMax {
       self =
         hasRecords
         ? .streamed(StreamedReply(reply, version, estimatedSize: size)) : .small(reply, version)

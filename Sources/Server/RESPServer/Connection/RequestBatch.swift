@@ -55,6 +55,11 @@ struct RequestBatch {
     }
   }
 
+  /// Whether applying the batch can take tens of milliseconds, even if it changes nothing.
+  var isSlow: Bool {
+    argumentCount > 8192 || transactionDemand?.hasScan == true
+      || deliveryBytes >= Self.deliveryBytesMax
+  }
   var isEmpty: Bool { requests.isEmpty }
   /// `memoryBytes` and the allocation of each argument, which dominates if the arguments are short.
   var allocatedBytes: Int { memoryBytes + 40 * argumentCount }

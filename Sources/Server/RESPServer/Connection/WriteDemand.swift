@@ -18,12 +18,14 @@ struct WriteDemand {
     }
   }
 
+  /// Whether a command examines an amount of data that its arguments do not limit.
+  var hasScan = false
   private(set) var growth = Growth.nothing
   /// The number of streams from which the commands read or claim records for a consumer.
   private(set) var deliveryCount = 0
   /// The memory that those deliveries can add to the keyspace. It also stands for their work.
   private(set) var deliveryBytes = 0
-  /// The number of records that the commands look up by ID.
+  /// The number of groups and records that the commands look up, even if they change nothing.
   private(set) var lookupCount = 0
 
   mutating func add(_ write: WriteCommand) {
@@ -35,6 +37,7 @@ struct WriteDemand {
       deliveryCount += read.sources.count
       deliveryBytes += read.growthBytesMax
     case .autoClaim(let claim):
+      hasScan = true
       growth = max(growth, .consumers)
       deliveryCount += 1
       deliveryBytes += claim.growthBytesMax
@@ -43,6 +46,7 @@ struct WriteDemand {
       deliveryCount += 1
       lookupCount += claim.ids.count
     case .deleteRecords(_, let ids): lookupCount += ids.count
+    case .group, .acknowledge, .trimStream, .setStreamID, .setRetention: lookupCount += 1
     default: break
     }
   }

@@ -11,7 +11,7 @@ import RaftLog
 /// Use this class only on the event loop.
 final class SlowReadQueue: @unchecked Sendable {
   struct Read {
-    /// Whether the client still waits for the reply.
+    /// Whether the client still waits for the reply. If not, the read is dropped.
     let isWanted: () -> Bool
     /// Called at most once, off the event loop. The records of the keyspace stay in the log until
     /// the work that it submits to the loop has run.

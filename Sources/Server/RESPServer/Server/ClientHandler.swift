@@ -31,7 +31,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// Whether the handler is waiting for a turn on the event loop.
   private var isYielding = false
   /// Whether the client has half-closed the connection.
-  private var isInputClosed = false
+  private(set) var isInputClosed = false
   /// The channel's writability, cached because querying the channel is slower.
   private var isWritable = true
   /// Whether a channel read has been postponed to apply backpressure.
@@ -46,6 +46,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var sampleTimer: ClientTimers.Timer?
   /// The bytes currently charged to this client in the shared memory budget.
   private(set) var chargedBytes = 0
+  /// The size of an operation that has outlived the connection. It retains the handler until it ends.
+  private var abandonedBytes = 0
   /// Runs while the connection waits for the client to read; see `checkWriteProgress`.
   private var writeStallTimer: ClientTimers.Timer?
   /// Disconnects a client whose replies wait too long to be evaluated (`Remainder.replies`), even
@@ -103,6 +105,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     lastReadAt = connectedAt
   }
 
+  deinit { service.clients.chargeAbandoned(-abandonedBytes) }
+
   // MARK: Channel events
 
   func handlerAdded(context: ChannelHandlerContext) { self.context = context }
@@ -131,6 +135,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     service.timers.cancel(&remainderTimer)
     service.timers.cancel(&lingerTimer)
     service.timers.cancel(&sampleTimer)
+    if connection.isBusy {
+      abandonedBytes = connection.operationBytes
+      service.clients.chargeAbandoned(abandonedBytes)
+    }
     connection.channelClosed()
     pin.take()?.release()
     pausedReply = nil

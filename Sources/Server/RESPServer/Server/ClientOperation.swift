@@ -64,6 +64,7 @@ final class ClientOperation: @unchecked Sendable {
   private let clientBytes: Int
   /// The growth that `WriteAdmission` has reserved, or `nil` unless a write has been admitted.
   private var admittedBytes: Int?
+  private var isSlowWrite = false
   /// Whether the keyspace has been read for `WriteAdmission` since the operation began.
   private var wasChecked = false
   /// The result of the latest attempt, stored for the hop back to the event loop.
@@ -183,7 +184,8 @@ final class ClientOperation: @unchecked Sendable {
         admitted = RequestBatch(batch.requests[..<count])
       }
       work = .write(admitted.encodeEntry(at: service.host.wallClockMilliseconds), count: count)
-      start()
+      isSlowWrite = admitted.isSlow
+      if isSlowWrite { service.admission.beginSlowWrite(retry) } else { start() }
     case .wait: service.admission.wait(with: batch, for: self)
     case .check(let limit, let growth):
       // Checks must not repeat forever while other writes move the keyspace across the limit. After
@@ -287,8 +289,15 @@ final class ClientOperation: @unchecked Sendable {
   }
 
   private func executeOnCopy() {
+    let deadline = service.host.now + .seconds(1)
+    // A client that has given up looks like one that has only closed its sending side.
+    let isWanted = { [self] in
+      guard client.isInputClosed, service.host.now >= deadline else { return isAwaited }
+      service.deliver { [self] in fail(with: .slowReadAbandoned) }
+      return false
+    }
     service.slowReads.add(
-      .init(isWanted: { [self] in client.isWaiting(for: ticket) }) { [self] result in
+      .init(isWanted: isWanted) { [self] result in
         switch result {
         case .success(let keyspace): executeRead(on: keyspace, nil)
         case .failure(let error): finishAttempt(with: .failure(error))
@@ -371,6 +380,7 @@ final class ClientOperation: @unchecked Sendable {
 
   private func releaseAdmission(isOutcomeUnknown: Bool = false) {
     guard let bytes = admittedBytes.take() else { return }
+    if isSlowWrite { service.admission.endSlowWrite() }
     service.admission.release(bytes, isOutcomeUnknown: isOutcomeUnknown)
   }
 
@@ -415,6 +425,9 @@ final class ClientOperation: @unchecked Sendable {
 }
 
 extension Reply {
+  fileprivate static let slowReadAbandoned = Reply.error(
+    "OVERLOADED other slow reads are waiting; try again, and keep the connection open")
+
   fileprivate static let unknownMemoryUsage = Reply.error(
     "OVERLOADED the node cannot check maxmemory, because other writes keep ending with an unknown "
       + "outcome; try again")

@@ -18,6 +18,7 @@ final class ClientRegistry: @unchecked Sendable {
   /// The memory that a client may use even if the budget is exceeded. Half of the budget is divided
   /// equally among the clients.
   private let guaranteedBytes = Atomic(0)
+  private let abandonedCount = Atomic(0)
   private var rateSample: (time: Duration, count: UInt64, rate: Int)?
   private var isShuttingDown = false
   private let shutdown = Promise<Void, Never>()
@@ -81,7 +82,15 @@ final class ClientRegistry: @unchecked Sendable {
   }
 
   private func updateGuarantee() {
-    guaranteedBytes.store(memoryBytesMax / 2 / max(handlers.count, 1), ordering: .relaxed)
+    let count = handlers.count + abandonedCount.load(ordering: .relaxed)
+    guaranteedBytes.store(memoryBytesMax / 2 / max(count, 1), ordering: .relaxed)
+  }
+
+  /// Counts the operation of a closed connection as a client, until this method is called again
+  /// with `-bytes`. Safe to call from any thread.
+  func chargeAbandoned(_ bytes: Int) {
+    abandonedCount.add(bytes.signum(), ordering: .relaxed)
+    chargedBytes.add(bytes, ordering: .relaxed)
   }
 
   /// Records that a client's memory use changed by `delta` bytes and is now `clientTotal` bytes.

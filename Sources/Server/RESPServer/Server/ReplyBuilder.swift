@@ -14,6 +14,8 @@ struct ReplyBuilder {
   private let transaction: QueuedTransaction?
   /// The memory that the client used when its operation started.
   private let clientBytes: Int
+  /// The size of the replies that may still be added without a reservation.
+  private var unreservedBytes = OutboundReply.smallBytesMax
   private(set) var output = ClientOperation.Output(replies: [])
 
   /// The number of reply bytes after which an operation defers its remaining requests.
@@ -45,8 +47,12 @@ struct ReplyBuilder {
     var reply = reply
     if let transaction, case .array(let items) = reply { reply = transaction.mergeReplies(items) }
     let (version, limit) = (version, clients.memoryBytesMax)
-    guard let outbound = OutboundReply(reply, version, bytesMax: limit, reserve: { reserve($0) })
+    guard
+      let outbound = OutboundReply(
+        reply, version, bytesMax: limit, smallBytesMax: max(unreservedBytes, 256),
+        reserve: { reserve($0) })
     else { return false }
+    if unreservedBytes > 0 { unreservedBytes -= reply.estimatedSize }
     if case .streamed = outbound { pinRecords(of: .ready(reply)) }
     output.replies.append(outbound)
     return true

@@ -35,6 +35,8 @@ final class WriteAdmission: @unchecked Sendable {
   private var waiters: Deque<(batch: RequestBatch, operation: ClientOperation)> = []
   /// The value to which `reservedBytes` must fall for the first waiter. It is never negative.
   private var awaitedBytes = 0
+  /// The admitted writes that are slow to apply: the number in flight, and those that wait.
+  private var slow = (count: 0, waiting: Deque<() -> Void>())
   private var isResumeScheduled = false
   private var nextWarningTime = Duration.zero
   /// The deletions that have bypassed the check for scarce disk space since a write last had space.
@@ -43,6 +45,7 @@ final class WriteAdmission: @unchecked Sendable {
   /// The highest value of the window, which is otherwise a sixteenth of the limit. The window caps
   /// `reservedBytes`. Nodes do not see each other's writes in flight, so it bounds their overshoot.
   private static let windowBytesMax = 64 << 20
+  private static let slowWritesMax = 8
 
   init(_ node: ClusterNode, _ turns: TurnScheduler, logger: Logger) {
     (self.node, self.turns, self.logger) = (node, turns, logger)
@@ -101,6 +104,24 @@ final class WriteAdmission: @unchecked Sendable {
       waiters.removeAll { $0.operation !== first && !$0.operation.isAwaited }
     }
     waiters.append((batch, operation))
+  }
+
+  /// Calls `propose` once few slow writes are in flight. Call `endSlowWrite` afterwards.
+  ///
+  /// Committing such a write is much faster than applying it, so without a limit, every replica could
+  /// fall minutes behind its log.
+  func beginSlowWrite(_ propose: @escaping () -> Void) {
+    guard slow.count < Self.slowWritesMax else { return slow.waiting.append(propose) }
+    slow.count += 1
+    propose()
+  }
+
+  func endSlowWrite() {
+    if let next = slow.waiting.popFirst() {
+      turns.enqueue(in: .clients, next)
+    } else {
+      slow.count -= 1
+    }
   }
 
   /// Ends a reservation, because its write has been applied or has failed.
