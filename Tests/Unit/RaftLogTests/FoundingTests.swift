@@ -233,6 +233,35 @@ import Testing
     #expect(try cluster.perform(1) == 1001)
   }
 
+  @Test(arguments: [false, true]) func deletedSnapshotIsReplacedWhenItIsNeeded(byJoiner: Bool)
+    async throws
+  {
+    let cluster = try makeCluster(database(), Database())
+    try cluster.perform(1)
+    let index = try await cluster.run { try await cluster[1].takeSnapshot() }
+    cluster.advance(by: .seconds(1))
+    try cluster[diskOf: 1].remove("snapshot-\(index)-2")
+    if byJoiner {
+      #expect(try await sumOnNewNode(of: cluster) == 1001)
+    } else {
+      #expect(
+        await requestError { try await cluster.run { try await cluster[1].takeSnapshot() } }?.code
+          == .storage)
+      cluster.advance(by: .seconds(1))
+      #expect(try await cluster.run { try await cluster[1].takeSnapshot() } == index)
+    }
+  }
+
+  @Test func dataThatIsImportedWhileAJoinerWaitsIsNotOverwritten() async throws {
+    let joiner = Database()
+    let cluster = try makeCluster(database(), joiner)
+    try cluster.join(2)
+    cluster.advance(by: .seconds(3))
+    joiner.committed.withLock { $0.sum = 7 }
+    try await cluster.run { try await cluster[1].add(2, at: cluster.address(of: 2)) }
+    #expect(failure(of: 2, in: cluster) != nil && joiner.sum == 7)
+  }
+
   @Test func onlyTheAdoptedDatabaseIsAcceptedWithoutACheckpoint() async throws {
     let founder = database()
     let cluster = try makeCluster(founder)

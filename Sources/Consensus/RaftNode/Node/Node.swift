@@ -196,7 +196,9 @@ package struct Node: ~Copyable {
     case .segmentVerified(let uid, let result): segmentVerified(uid, result)
     case .snapshotVerified(let uid, let isValid): snapshotVerified(uid, isValid: isValid)
     case .snapshotRestored(let uid): snapshotRestored(uid)
-    case .fileUnavailable(let uid): step(.fileUnavailable(uid))
+    case .fileUnavailable(let uid):
+      repairer.suspectSnapshot(uid, state)
+      step(.fileUnavailable(uid))
     case .notSent(let envelope):
       switch envelope.message {
       case .propose(let request): step(.notForwarded(request.proposal.id))
@@ -426,6 +428,7 @@ extension Node {
   package var firstIndex: LogIndex { engine.firstIndex }
   /// The last index covered by the newest snapshot, or `nil` if there is no snapshot.
   package var snapshotIndex: LogIndex? { snapshots.newest?.position.index }
+  package var newestSnapshot: SnapshotInfo? { snapshots.newest }
   /// The name of the newest snapshot, which may be the initial snapshot at index 0.
   package var snapshotName: SnapshotName? { snapshots.newest?.name }
   /// The storage failure that left the state of the disk unknown, if there was one.

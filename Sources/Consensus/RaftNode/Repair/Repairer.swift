@@ -124,9 +124,11 @@ struct Repairer: ~Copyable {
 
   /// Scrubs the newest snapshot if a follower has declined it, because the file may be corrupt.
   mutating func receive(_ reply: FileChunkReply, _ node: borrowing NodeState) {
-    if reply.received == nil, reply.uid == node.snapshots.newest?.uid {
-      files.enqueueNewestSnapshot()
-    }
+    if reply.received == nil { suspectSnapshot(reply.uid, node) }
+  }
+
+  mutating func suspectSnapshot(_ uid: UID, _ node: borrowing NodeState) {
+    if uid == node.snapshots.newest?.uid { files.enqueueNewestSnapshot() }
   }
 
   /// Records a local snapshot, which was verified before it was published.

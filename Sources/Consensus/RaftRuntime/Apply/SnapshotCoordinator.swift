@@ -1,5 +1,6 @@
 import LogFormat
 import LogStorage
+import Raft
 import RaftNode
 
 /// Captures the state machine for snapshots and completes the requests that wait for them.
@@ -12,8 +13,9 @@ final class SnapshotCoordinator: @unchecked Sendable {
   private struct Attempt {
     /// Empty for an automatic snapshot.
     let replies: [Reply<LogIndex>]
-    /// The index of the last entry in the snapshot; nil until the state has been captured.
+    /// The index of the last entry in the snapshot; nil while work is pending on a lane.
     var index: LogIndex?
+    var isWritten = false
   }
 
   private var current: Attempt?
@@ -77,6 +79,7 @@ final class SnapshotCoordinator: @unchecked Sendable {
   /// Writes the state that was just captured, while the state machine continues to apply entries.
   func save(_ header: SnapshotHeader) {
     guard let state = capture.take() else { preconditionFailure("no captured state to save") }
+    current?.isWritten = true
     io.writeSnapshot(state, header: header, context: context)
   }
 
@@ -93,13 +96,30 @@ final class SnapshotCoordinator: @unchecked Sendable {
     // Wait for the save to finish even if the newest snapshot is recent enough, because it may be
     // a corrupt snapshot that this attempt replaces.
     if let index = current?.index, !member.node.isTakingSnapshot {
-      if let newestIndex = member.node.snapshotIndex, newestIndex >= index {
-        complete(.success(newestIndex))
+      if let newest = member.node.newestSnapshot, newest.position.index >= index {
+        guard current?.isWritten == true || current?.replies.isEmpty == true else {
+          return reuse(newest, group: member.node.group)
+        }
+        complete(.success(newest.position.index))
       } else {
         complete(.failure(ReplicatedLogError(.storage, "no snapshot was stored: \(lastFailure)")))
       }
     }
     startIfRequested()
+  }
+
+  /// Answers with an existing snapshot, unless its file has been damaged since it was written.
+  private func reuse(_ info: SnapshotInfo, group: UID) {
+    current?.index = nil
+    io.run(on: .capture) {
+      SnapshotFile.isValid(info, info.name.description, group: group, in: $0) == true
+    } then: { [self] isValid in
+      let message = "\(info.name) cannot be verified, and is being replaced; try again"
+      complete(
+        isValid ? .success(info.position.index) : .failure(ReplicatedLogError(.storage, message)))
+      if !isValid { context.step(.fileUnavailable(info.uid)) }
+      startIfRequested()
+    }
   }
 
   private func complete(_ result: Result<LogIndex, ReplicatedLogError>) {

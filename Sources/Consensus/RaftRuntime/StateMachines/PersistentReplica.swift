@@ -54,6 +54,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   /// The number of batches of commands before which the checkpoint is still to be read. This detects
   /// nodes that share a database, and would each apply every command to it.
   private var ownershipChecks = 3
+  /// Whether the database was empty at startup, and this node has not written to it yet.
+  private var wasEmpty = false
 
   package init(
     _ machine: Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
@@ -101,6 +103,11 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     try executor.run { [machine] in try await machine.hasData() }
   }
 
+  /// Data can be imported while a new node waits to be added.
+  private func requireStillEmpty() throws {
+    if exchange(&wasEmpty, with: false), try hasData() { throw NodeError.dataWithoutCheckpoint }
+  }
+
   /// Hashes the database in constant memory.
   private func fingerprint() throws -> UInt64 {
     var hasher = StateHasher()
@@ -127,7 +134,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       return try adopted != 0 && fingerprint() == adopted
     }
     guard let stored = try loadCheckpoint() else {
-      if try hasData(), try !isAdoptedDatabase() { throw NodeError.dataWithoutCheckpoint }
+      wasEmpty = try !hasData()
+      guard try wasEmpty || isAdoptedDatabase() else { throw NodeError.dataWithoutCheckpoint }
       unverifiedTransactions = 2
       return 0
     }
@@ -193,6 +201,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   package func finishBatch(at index: LogIndex) throws {
+    try requireStillEmpty()
     if ownershipChecks > 0, !pending.commands.isEmpty { try checkOwnership() }
     let outputs = try commit(through: index)
     checkpointIndex = index
@@ -308,6 +317,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   package func restore(from reader: StateReader, at index: LogIndex) throws -> LogIndex {
+    try requireStillEmpty()
     // This thread does not access the reader while the task does.
     nonisolated(unsafe) var reader = reader
     let origin = try unsafe reader.readGroup()
