@@ -13,6 +13,9 @@ package struct Keyspace: Sendable {
   /// A value and the metadata of its key.
   struct Item: Sendable {
     var value: StoredValue
+    /// Whether `APPEND` has changed the string, which then counts twice. Appending one byte copies it
+    /// for each snapshot, comparison or slow read in progress, faster than any limit could react.
+    var isAppended = false
     /// Numbers the keys in the order of their creation, from 1. It is the cursor of `SCAN`, and it
     /// distinguishes a stream from earlier streams with the same key.
     var serial: UInt64
@@ -22,7 +25,8 @@ package struct Keyspace: Sendable {
     var deadline: Int64
 
     fileprivate func memoryBytes(key: [UInt8]) -> Int {
-      Keyspace.keyOverheadBytes + key.count + value.memoryBytes + (deadline == 0 ? 0 : 48)
+      Keyspace.keyOverheadBytes + key.count + value.memoryBytes * (isAppended ? 2 : 1)
+        + (deadline == 0 ? 0 : 48)
     }
 
     fileprivate static var missing: Item {

@@ -167,6 +167,19 @@ def test_many_small_replies_count_like_a_large_one(cluster):
     cluster.stop()
 
 
+def test_appends_leave_memory_for_the_copies_of_snapshots_and_comparisons(cluster):
+    start(cluster, size=1)
+    node = cluster[1]
+    keys = [b"%d" % number for number in range(30)]
+    pipeline(node, [(b"SET", key, bytes(MIB)) for key in keys])
+    commands = [[(b"RAFT", b"SNAPSHOT")], [(b"RAFT", b"VERIFY")]]
+    commands.append([(b"APPEND", key, b"x") for key in keys])
+    with ThreadPoolExecutor(3) as pool:
+        replies = list(pool.map(lambda c: [pipeline(node, c) for _ in range(5)], commands))
+    assert OOM in replies[-1][-1]
+    cluster.stop()
+
+
 def test_unread_replies_do_not_keep_deleted_streams(cluster):
     start(cluster, size=1)
     node = cluster[1]

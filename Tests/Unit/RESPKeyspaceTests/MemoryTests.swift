@@ -110,7 +110,7 @@ import Testing
     keyspace.execute([.exec(Array(repeating: Shell.arguments("XPENDING s g"), count: 10))]) {
       text = Shell.text($0)
     }
-    #expect(text.hasPrefix("*10 *4") && text.hasSuffix("read less data per transaction"))
+    #expect(text.hasPrefix("*10 *4") && text.hasSuffix("pipeline or transaction"))
   }
 
   @Test func detachedRepliesRetainOnlyTheValuesThatTheyRead() throws {

@@ -151,6 +151,8 @@ extension Keyspace {
 extension Keyspace {
   /// The reply to a read that comes after the reply budget has been used up.
   var budgetExceededReply: Reply {
-    .error("ERR transaction replies exceed \(replyBytesMax) bytes; read less data per transaction")
+    .error(
+      "ERR transaction replies exceed \(replyBytesMax) bytes; read less data per pipeline or transaction"
+    )
   }
 }

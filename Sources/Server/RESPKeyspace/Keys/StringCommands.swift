@@ -114,7 +114,10 @@ extension Keyspace {
       return .count(suffix.count)
     }
     guard length + suffix.count <= Self.stringBytesMax else { throw .stringTooLong }
-    modifyItem(key) { $0.value.append(suffix) }
+    modifyItem(key) {
+      $0.value.append(suffix)
+      $0.isAppended = true
+    }
     return .count(length + suffix.count)
   }
 }

@@ -42,6 +42,8 @@ enum SnapshotElement: UInt8 {
   case delivery
   /// The next serial number of the `Sweep`, and a list of setbacks, each a time and a version.
   case sweep
+  /// Like `string`, for one that `APPEND` has changed.
+  case appendedString
 }
 
 extension Keyspace {
@@ -107,7 +109,7 @@ extension Keyspace {
       let item = storedItem(key)!
       switch item.value {
       case .string(let text):
-        try write(.string) { writer in
+        try write(item.isAppended ? .appendedString : .string) { writer in
           writer.key(key, item)
           writer.byteString(text.count > stringPartBytes ? Array(text[..<stringPartBytes]) : text)
         }

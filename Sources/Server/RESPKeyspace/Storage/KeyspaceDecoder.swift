@@ -74,8 +74,9 @@ package struct KeyspaceDecoder {
         current == nil && index > keyspace.logUsage.extents.last?.firstIndex ?? 0
           && index <= keyspace.appliedIndex, "extent out of order")
       keyspace.logUsage.appendExtent(at: index)
-    case .string:
+    case .string, .appendedString:
       try readKey(&reader)
+      current?.item.isAppended = tag == SnapshotElement.appendedString.rawValue
       let text = try reader.byteString()
       current?.item.value = .string(text)
     case .stream:

@@ -55,7 +55,7 @@ struct QueuedTransaction {
     try check(count, Self.countMax, "commands")
     try check(demand.deliveryCount, StreamRead.sourcesMax, "group reads and claims")
     try check(
-      demand.deliveryCount + demand.lookupCount, 16_384, "stream operations other than XADD")
+      demand.lookupCount, 16_384, "stream operations other than XADD")
   }
 
   /// Makes a session cover the transaction. Every replica must then record its reply.

@@ -48,7 +48,7 @@ enum OutboundReply: Sendable {
   /// reply to `reserve` before encoding it. Returns `nil` if `reserve` returns `false`.
   init?(
     _ reply: Reply, _ version: ProtocolVersion, bytesMax: Int,
-    smallBytesMax: Int = Self.smallBytesMax, reserve: (Int) -> Bool
+    smallBytesMax: Int = Self.smallBytesMax, isOfWrite: Bool = false, reserve: (Int) -> Bool
   ) {
     let size = reply.estimatedSize
     let typeLimit = if case .bulk = reply { Self.valueBytesMax } else { Self.aggregateBytesMax }
@@ -75,8 +75,9 @@ enum OutboundReply: Sendable {
     } else {
       self = .small(
         .error(
-          "ERR reply of about \(size) bytes exceeds the limit of \(limit) bytes; read less data "
-            + "per request. Any writes in this request were applied"), version)
+          (isOfWrite ? "REPLYDROPPED the request was executed, but its" : "ERR")
+            + " reply of about \(size) bytes exceeds the limit of \(limit) bytes; read less data "
+            + "per request"), version)
     }
   }
 

@@ -35,9 +35,11 @@ struct WriteDemand {
     case .readGroup(let read):
       growth = max(growth, read.addsPendingRecords ? .pendingRecords : .consumers)
       deliveryCount += read.sources.count
+      lookupCount += read.sources.count
       deliveryBytes += read.growthBytesMax
     case .autoClaim(let claim):
       hasScan = true
+      lookupCount += 1
       growth = max(growth, .consumers)
       deliveryCount += 1
       deliveryBytes += claim.growthBytesMax

@@ -180,13 +180,16 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     if isWritable, !connection.isClosed { process() }
   }
 
-  /// Schedules another check if the client has received more than `previousBytes`. Otherwise
-  /// disconnects it. A client that keeps reading can therefore take any time.
-  private func checkWriteProgress(previousBytes: Int = .min) {
-    let currentBytes = sentBytes - (coalesced?.readableBytes ?? 0) - undeliveredBytes
-    guard currentBytes > previousBytes else { return disconnect("client is not reading replies") }
-    service.timers.set(&writeStallTimer, in: Self.slowClientTimeout) { [self] in
-      checkWriteProgress(previousBytes: currentBytes)
+  /// Disconnects the client once it has received nothing for `slowClientTimeout`. A client that keeps
+  /// reading can therefore take any time.
+  private func checkWriteProgress(since last: (bytes: Int, time: Duration) = (.min, .zero)) {
+    let bytes = sentBytes - (coalesced?.readableBytes ?? 0) - undeliveredBytes
+    let time = bytes > last.bytes ? service.host.now : last.time
+    guard service.host.now - time < Self.slowClientTimeout else {
+      return disconnect("client is not reading replies")
+    }
+    service.timers.set(&writeStallTimer, in: .seconds(2)) { [self] in
+      checkWriteProgress(since: (bytes, time))
     }
   }
 

@@ -43,13 +43,14 @@ struct ReplyBuilder {
   }
 
   /// Adds a reply. Returns `false` if the budget has no room for it now.
-  mutating func add(_ reply: Reply) -> Bool {
+  mutating func add(_ reply: Reply, isOfWrite: Bool = false) -> Bool {
     var reply = reply
     if let transaction, case .array(let items) = reply { reply = transaction.mergeReplies(items) }
     let (version, limit) = (version, clients.memoryBytesMax)
     guard
       let outbound = OutboundReply(
         reply, version, bytesMax: limit, smallBytesMax: max(unreservedBytes, 256),
+        isOfWrite: isOfWrite,
         reserve: { reserve($0) })
     else { return false }
     if unreservedBytes > 0 { unreservedBytes -= reply.estimatedSize }
@@ -63,7 +64,7 @@ struct ReplyBuilder {
   mutating func add(_ pending: [PendingReply], at index: LogIndex) {
     output.index = index
     PendingReply.evaluate(pending, bytesMax: Self.bytesMax) { reply in
-      if !add(reply) { output.replies.append(.small(.dropped, version)) }
+      if !add(reply, isOfWrite: true) { output.replies.append(.small(.dropped, version)) }
     }
     guard output.replies.count < pending.count else { return }
     var rest = pending[output.replies.count...].map(\.detached)
