@@ -35,7 +35,7 @@ package struct Keyspace: Sendable {
   }
 
   /// All keys, including those that have expired but have not been removed yet.
-  private var items: TreeDictionary<Key, Item> = [:]
+  private var items: TreeDictionary<HashedKey, Item> = [:]
   private(set) var keysBySerial = SortedMap<UInt64, [UInt8]>()
   private(set) var streamKeys = SortedMap<UInt64, [UInt8]>()
   /// The keys that expire.
@@ -116,12 +116,12 @@ package struct Keyspace: Sendable {
   // MARK: Reading
 
   func item(_ key: [UInt8]) -> Item? {
-    guard let item = items[Key(bytes: key)], !isExpired(item) else { return nil }
+    guard let item = items[HashedKey(key)], !isExpired(item) else { return nil }
     return item
   }
 
   /// Like `item`, but includes a key that has expired and has not been removed yet.
-  func storedItem(_ key: [UInt8]) -> Item? { items[Key(bytes: key)] }
+  func storedItem(_ key: [UInt8]) -> Item? { items[HashedKey(key)] }
 
   subscript(key: [UInt8]) -> StoredValue? { item(key)?.value }
 
@@ -154,7 +154,7 @@ package struct Keyspace: Sendable {
     for key in keys {
       guard var item = item(key) else { continue }
       if case .stream = item.value { item.value = .stream(RecordStream(key: key, serial: 0)) }
-      subset.items[Key(bytes: key)] = item
+      subset.items[HashedKey(key)] = item
     }
     return subset
   }
@@ -168,7 +168,7 @@ package struct Keyspace: Sendable {
       new.serial = item.serial == 0 ? nextSerial : item.serial
       return exchange(&item, with: new)
     }
-    let old = replace(&items[Key(bytes: key), default: .missing], nextSerial: lastSerial + 1)
+    let old = replace(&items[HashedKey(key), default: .missing], nextSerial: lastSerial + 1)
     if old.serial == 0 {
       lastSerial += 1
       keysBySerial.updateValue(key, forKey: lastSerial)
@@ -180,7 +180,7 @@ package struct Keyspace: Sendable {
 
   /// Adds a key that does not exist, with the serial number that `item` has.
   mutating func insert(_ item: Item, key: [UInt8]) {
-    items[Key(bytes: key)] = item
+    items[HashedKey(key)] = item
     keysBySerial.updateValue(key, forKey: item.serial)
     lastSerial = max(lastSerial, item.serial)
     account(for: item, key: key)
@@ -192,7 +192,7 @@ package struct Keyspace: Sendable {
   /// Removes a key. Returns `false` if it did not exist or had expired.
   @discardableResult
   mutating func remove(_ key: [UInt8]) -> Bool {
-    guard let old = items.removeValue(forKey: Key(bytes: key)) else { return false }
+    guard let old = items.removeValue(forKey: HashedKey(key)) else { return false }
     keysBySerial.removeValue(forKey: old.serial)
     deletions.record(key, at: version)
     release(old, key: key)
@@ -246,7 +246,7 @@ package struct Keyspace: Sendable {
       return (item.serial, deadline, item.deadline, item.memoryBytes(key: key) - bytes)
     }
     let (serial, old, new, growth) = run(
-      &items[Key(bytes: key), default: .missing], version: version)
+      &items[HashedKey(key), default: .missing], version: version)
     precondition(serial != 0, "the key does not exist")
     usedBytes += growth
     if old != new { keyDeadlines.move(keysBySerial[serial]!, from: old, to: new) }
@@ -269,7 +269,7 @@ package struct Keyspace: Sendable {
   ) throws(CommandError) -> T {
     // A new version would bring back a key that expired before the clock was set back.
     let isLive = sweep == nil || item(key) != nil
-    guard var stream = items[Key(bytes: key), default: .missing].value.takeStream() else {
+    guard var stream = items[HashedKey(key), default: .missing].value.takeStream() else {
       preconditionFailure("the key does not hold a stream")
     }
     let (bytes, deadline, state) = (stream.memoryBytes, stream.trimDeadline, stream.watchedState)
@@ -284,7 +284,7 @@ package struct Keyspace: Sendable {
       item.value = .stream(stream)
       if isWritten { item.version = version }
     }
-    store(&items[Key(bytes: key), default: .missing], version: version)
+    store(&items[HashedKey(key), default: .missing], version: version)
     return try result.get()
   }
 }
@@ -297,6 +297,11 @@ package struct StreamChanges: Sendable {
     package let group: MemberName?
 
     package init(_ key: [UInt8], _ group: MemberName?) { (self.key, self.group) = (key, group) }
+
+    package func hash(into hasher: inout Hasher) {
+      hasher.combine(HashedKey(key))
+      hasher.combine(group)
+    }
   }
 
   /// The targets in the order of their first change.
@@ -349,14 +354,5 @@ enum StoredValue: Sendable {
   fileprivate mutating func takeStream() -> RecordStream? {
     guard case .stream(let stream) = exchange(&self, with: .string([])) else { return nil }
     return stream
-  }
-}
-
-/// A key that is hashed in one piece, which is ten times as fast as an array's hash of each byte.
-private struct Key: Hashable {
-  let bytes: [UInt8]
-
-  func hash(into hasher: inout Hasher) {
-    unsafe bytes.withUnsafeBytes { unsafe hasher.combine(bytes: $0) }
   }
 }

@@ -60,22 +60,23 @@ extension Keyspace {
   package func activeSources(of read: StreamRead) -> [StreamRead.Source] {
     let consumer = read.consumer!
     /// For each key with a delivery, the number of further ones that its records allow at most.
-    var remaining: [[UInt8]: Int] = [:]
+    var remaining: [HashedKey: Int] = [:]
     return read.sources.filter { source in
       guard let stream = try? stream(source.key), let group = stream.groups[consumer.group] else {
         return true
       }
       if case .after(let id) = source.position {
-        guard remaining[source.key] == nil, let owner = group.consumers[consumer.name] else {
+        guard remaining[HashedKey(source.key)] == nil, let owner = group.consumers[consumer.name]
+        else {
           return true
         }
         return owner.pending.last?.key ?? .min > id
       }
       guard stream.records.last?.id ?? .min > group.lastID else { return false }
       let count =
-        remaining[source.key]
+        remaining[HashedKey(source.key)]
         ?? stream.records.count(after: group.lastID, limit: read.sources.count)
-      remaining[source.key] = count - 1
+      remaining[HashedKey(source.key)] = count - 1
       return count > 0
     }
   }
@@ -108,12 +109,14 @@ extension ConsumerGroup {
     let name = touchConsumer(name, at: now)
     guard let first = id.next else { return [] }
     var (elements, bytes, cursor) = ([RecordList.Element](), 0, RecordIndex.Cursor())
-    for id in consumers[name]!.pending.ascending(from: first).prefix(limit).map(\.key) {
+    for (id, _) in consumers[name]!.pending.ascending(from: first).prefix(limit) {
       guard elements.isEmpty || bytes < bytesMax else { break }
       let location = stream.records.location(of: id, &cursor)
       elements.append((id, location))
-      guard let location else { continue }
-      bytes += Int(location.size)
+      bytes += Int(location?.size ?? 0)
+    }
+    // Change the group only after the scan, whose iterator would force a copy of its pages.
+    for (id, location) in elements where location != nil {
       deliver(id, Delivery(consumer: name, time: now, count: pending[id]!.count &+ 1))
     }
     return elements

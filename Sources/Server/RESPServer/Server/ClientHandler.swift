@@ -397,8 +397,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     switch bodies.flatMap(reply.encodePart) {
     case .success(let part): connection.addPart(part.map { .large($0) }, isLast: reply.isComplete)
     case .failure(let error) where !reply.hasStarted:
+      // Clients retry after a failover, but not after a failure of the disk.
+      let code = error.code == .stopped ? "UNKNOWNOUTCOME" : "IOERR"
       let text =
-        "IOERR cannot read stream \(reply.partDescription): \(error.message). Any writes were applied"
+        "\(code) cannot read stream \(reply.partDescription): \(error.message). Any writes were applied"
       connection.addPart([.small(.error(text), .resp2)], isLast: true)
     // The protocol has no way to end a reply early.
     case .failure(let error):

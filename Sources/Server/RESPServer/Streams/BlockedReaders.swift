@@ -44,7 +44,7 @@ package final class BlockedReaders {
 
   private var readers: [UInt64: BlockedReader] = [:]
   /// A tree, because growing a hash table of millions of keys would be one long step.
-  private var streams = TreeDictionary<[UInt8], SortedMap<Place, BlockedReader>>()
+  private var streams = TreeDictionary<HashedKey, SortedMap<Place, BlockedReader>>()
   /// The number of records that the woken consumers of each group accept.
   private var promised: [Target: Int] = [:]
   private var lastID: UInt64 = 0
@@ -127,7 +127,9 @@ package final class BlockedReaders {
   // MARK: Jobs
 
   private func enqueue(_ target: Target) {
-    guard streams[target.key] != nil, queuedTargets.insert(target).inserted else { return }
+    guard streams[HashedKey(target.key)] != nil, queuedTargets.insert(target).inserted else {
+      return
+    }
     jobs.append(.wake(target, from: nil))
   }
 
@@ -169,7 +171,7 @@ package final class BlockedReaders {
       let source = reader.read.sources[reader.checkedCount]
       let place = place(of: reader, in: source)
       budget -= source.key.queueBytes
-      streams[source.key, default: SortedMap()].updateValue(reader, forKey: place)
+      streams[HashedKey(source.key), default: SortedMap()].updateValue(reader, forKey: place)
       reader.checkedCount += 1
       reader.linkedCount = max(reader.linkedCount, reader.checkedCount)
       if isReady(place, of: source.key, in: keyspace) { enqueue(Target(source.key, place.group)) }
@@ -212,7 +214,7 @@ package final class BlockedReaders {
   }
 
   private func vacate(_ place: Place, of key: [UInt8]) {
-    streams.updateValue(forKey: key) { queues in
+    streams.updateValue(forKey: HashedKey(key)) { queues in
       queues?.removeValue(forKey: place)
       if queues?.isEmpty == true { queues = nil }
     }
@@ -230,7 +232,7 @@ package final class BlockedReaders {
 
   /// Wakes one reader or skips one queue. Returns the place at which to continue.
   private func wakeNext(of target: Target, from start: Place, in keyspace: Keyspace) -> Place? {
-    guard let (place, reader) = streams[target.key]?.first(from: start),
+    guard let (place, reader) = streams[HashedKey(target.key)]?.first(from: start),
       target.group == nil || target.group == place.group
     else { return nil }
     guard isReady(place, of: target.key, in: keyspace) else {
@@ -273,13 +275,13 @@ extension StreamRead {
   /// The read with one source per key, at the lowest of that key's positions.
   var withDistinctKeys: StreamRead {
     guard sources.count > 1 else { return self }
-    var (read, offsets) = (self, [[UInt8]: Int](minimumCapacity: sources.count))
+    var (read, offsets) = (self, [HashedKey: Int](minimumCapacity: sources.count))
     read.sources = []
     for source in sources {
-      if let i = offsets[source.key] {
+      if let i = offsets[HashedKey(source.key)] {
         if source.lastSeenID < read.sources[i].lastSeenID { read.sources[i] = source }
       } else {
-        offsets[source.key] = read.sources.count
+        offsets[HashedKey(source.key)] = read.sources.count
         read.sources.append(source)
       }
     }
