@@ -241,15 +241,15 @@ private struct ReplacedLog {
     }
   }
 
-  /// The snapshot of a standalone log is followed by the damage, and that of a member retains it.
-  @Test(arguments: [false, true])
-  func repairLeavesNoGapAfterASnapshot(isMember: Bool) throws {
+  /// The snapshot of a standalone log precedes or follows the damage, and a member's retains it.
+  @Test(arguments: [(false, 9, 5), (false, 12, 6), (true, 12, 5)])
+  func repairLeavesNoGapBesideASnapshot(isMember: Bool, index: LogIndex, frame: Int) throws {
     let log = try ReplacedLog(isMember: isMember, firstIndex: 10)
-    let disk = SimulatedDisk(try log.damaged("segment 0, frame 5 payload flipped"))
+    let disk = SimulatedDisk(try log.damaged("segment 0, frame \(frame) payload flipped"))
     let header = SnapshotHeader(
       group: try #require(DirectoryEvidence.collect(disk).vote).group, uid: UID(high: 1, low: 1),
-      name: SnapshotName(index: isMember ? 12 : 9, term: 2), configurationIndex: 0,
-      configuration: Bytes(), boundary: LogPosition(term: 2, index: 9))
+      name: SnapshotName(index: index, term: 2), configurationIndex: 0,
+      configuration: Bytes(), boundary: LogPosition(term: 2, index: isMember ? 9 : index))
     _ = try SnapshotWriter.write({ try $0.write(Bytes("state")) }, header: header, in: disk) {}
     try disk.rename(SnapshotWriter.temporaryFileName, to: header.name.description)
     var random = SplitMix64(seed: 1)
@@ -260,6 +260,12 @@ private struct ReplacedLog {
     var executor = DiskExecutor(directory: disk)
     try executor.run(plan?.steps ?? [])
     #expect(try DirectoryEvidence.collect(disk).manifest?.state.firstIndex == 10)
+  }
+
+  @Test func unreadableSnapshotDoesNotOverruleTheVoteFiles() throws {
+    let disk = SimulatedDisk(try ReplacedLog(isMember: false).damaged("watermark removed"))
+    try disk.open("snapshot-3-1", .create).write(Bytes("corrupt"), at: 0)
+    #expect(try !DirectoryEvidence.collect(disk).isClusterMember)
   }
 
   @Test(arguments: ["snapshot-21-7", "snapshot-30-7"])

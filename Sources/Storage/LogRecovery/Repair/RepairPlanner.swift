@@ -76,10 +76,10 @@ struct RepairPlanner {
     let isMember = evidence.belongsToNode
     func select(_ side: RepairPlan.Keep) -> SegmentChain.Selection {
       let kept = chain.select(side, from: start, isCompacted: recordedStart != nil)
-      // The snapshot is the part of the log before the damage, and no gap may follow it.
-      guard side == .before, !isMember, start <= firstNeeded, firstNeeded < kept.first else {
-        return kept
-      }
+      // A standalone log cannot keep entries that a gap separates from its snapshot.
+      guard let index = snapshot?.position.index, !isMember, start <= firstNeeded,
+        firstNeeded < kept.first || start <= kept.last && kept.last < index
+      else { return kept }
       let rest = Loss(first: start, last: max(kept.first - 1, kept.last))
       return .init(first: start, last: start - 1, losses: Loss.merged(kept.losses + [rest]))
     }
@@ -111,7 +111,8 @@ struct RepairPlanner {
 
   private var newestSnapshot: SnapshotHeader? {
     evidence.files.compactMap { SnapshotName($0.name) }.sorted(by: >)
-      .compactMap { try? SnapshotContent($0.description, in: directory).header }.first
+      .compactMap { try? SnapshotContent($0.description, in: directory) }
+      .first { (try? $0.verify()) != nil }?.header
   }
 
   /// Sets `stale` to the kept entries that are in doubt.

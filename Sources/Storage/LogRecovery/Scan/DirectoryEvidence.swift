@@ -307,13 +307,13 @@ extension DirectoryEvidence {
   }
 
   /// Sets `hasMemberSnapshot`. If no snapshot is readable, the log counts as standalone only if
-  /// both a vote file and the watermark confirm it.
+  /// a vote file confirms it.
   private mutating func classifySnapshots(_ directory: any StorageDirectory) {
     let headers = files.filter { SnapshotName($0.name) != nil }
       .compactMap { try? SnapshotContent($0.name, in: directory).header }
     hasMemberSnapshot =
       headers.isEmpty
-      ? vote == nil || watermark.record == nil : headers.contains { !$0.configuration.isEmpty }
+      ? vote == nil : headers.contains { !$0.configuration.isEmpty }
   }
 
   /// Classifies every file that the manifest does not list.
