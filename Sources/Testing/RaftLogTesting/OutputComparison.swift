@@ -28,7 +28,8 @@ final class OutputComparison: Sendable {
       state?.firstDifference =
         "divergence at index \(index): \(difference.path) is \(difference.first) on node "
         + "\(first.node), but \(difference.second) on node \(node); check that outputs are "
-        + "deterministic and that snapshots contain the entire state"
+        + "deterministic, that every program applies old commands alike, "
+        + "and that snapshots contain the entire state"
     }
   }
 }

@@ -33,12 +33,18 @@ import Testing
     #expect(try codec.decode(Bytes(encoder.encode(value))) == value, sourceLocation: sourceLocation)
   }
 
-  @Test func nestedOptionalKeepsItsNil() throws {
+  @Test func presentValuesThatAreStoredAsNullSurvive() throws {
+    struct Null: Codable, Equatable {
+      init() {}
+      init(from decoder: any Decoder) {}
+      func encode(to encoder: any Encoder) throws { try Int?.none.encode(to: encoder) }
+    }
     struct Patch: Codable, Equatable {
+      var value: Null?
       var name: String??
       var sizes: [Int: Data?]? = [1: Data([1]), 2: nil]
     }
-    let patches = [Patch(name: .some(nil)), Patch(name: nil), Patch(name: "a")]
+    let patches = [Patch(name: .some(nil)), Patch(name: nil), Patch(value: Null(), name: "a")]
     try expectRoundTrip(patches)
     let tolerant = LogCodec.json([Patch].self, ignoringUnknownFields: true)
     #expect(try tolerant.decode(tolerant.encode(patches)) == patches)

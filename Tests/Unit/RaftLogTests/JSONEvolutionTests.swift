@@ -87,6 +87,39 @@ import Testing
     #expect(try await run(Shelf(), .init(count: 2)).count == 3)
   }
 
+  @Test func snapshotThatCannotBeDecodedIsNotStored() async throws {
+    struct Lossy: StateMachine, Codable {
+      struct Unreadable: Codable {
+        init() {}
+        init(from decoder: any Decoder) throws { throw CancellationError() }
+      }
+      var values: [Unreadable] = []
+      mutating func apply(_ command: Int, context: CommandContext) { values.append(Unreadable()) }
+    }
+    await #expect(throws: ReplicatedLogError.self) {
+      try await run(Lossy(), 1, takesSnapshot: true)
+    }
+    #expect(try await run(Lossy(), 2).values.count == 2)
+  }
+
+  @Test func soleNodeCanGoBackFromAProgramThatCannotReplayItsLog() throws {
+    struct Broken: StateMachine, Codable {
+      static let supportedVersion = 2
+      var count = 0
+      func apply(_ command: String, context: CommandContext) {}
+    }
+    let old = try TestCluster(nodes: 1) {
+      ReplicatedStateMachine(Shelf(), codec: .json, configuration: $0)
+    }
+    let new = old.withProgram { ReplicatedStateMachine(Broken(), codec: .json, configuration: $0) }
+    try old.perform(.init(count: 1))
+    try new.restart(1)
+    new.advance(by: .seconds(2))
+    #expect(!new.isUp(1))
+    try old.restart(1)
+    #expect(try old.read { $0.count } == 1)
+  }
+
   @Test func nodeCanBeRolledBackAfterASnapshotOfTheNewerProgram() async throws {
     let old = try TestCluster { ReplicatedStateMachine(Shelf(), codec: .json, configuration: $0) }
     let new = old.withProgram {

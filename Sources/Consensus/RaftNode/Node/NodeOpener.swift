@@ -71,6 +71,13 @@ package struct OpenedNode: ~Copyable {
   /// The last index covered by `snapshot`, or 0 if there is no snapshot.
   package var snapshotIndex: LogIndex { snapshot?.info.position.index ?? 0 }
 
+  /// Whether every entry is readable and will commit, because no other member can replace it.
+  package var isLogFinal: Bool {
+    let members = (configurations.last ?? baseConfiguration).configuration.members
+    return members.map(\.incarnation) == [incarnation] && unreadable.isEmpty
+      && engine.lossRecord == nil
+  }
+
   /// Starts the node.
   ///
   /// - Parameters:

@@ -304,7 +304,16 @@ final class NodeStartup: @unchecked Sendable {
   /// Returns the index of the last entry that the state machine has applied.
   private func openStateMachine(of node: borrowing OpenedNode, group: UID) throws -> LogIndex {
     do {
-      return try applier.open(node.snapshot, group: group, incarnation: node.incarnation)
+      var applied = try applier.open(node.snapshot, group: group, incarnation: node.incarnation)
+      // A sole member activates its version at once. If the program then failed to replay the log,
+      // the previous one could not start either.
+      while applier.activeVersion < applier.supportedVersion, node.isLogFinal,
+        applied < node.engine.lastIndex, !isCancelled.load(ordering: .relaxed),
+        let request = node.engine.readRequest(from: applied + 1)
+      {
+        applied = try applier.apply(io.readForApply(.disk(request), bytesMax: 1 << 20)).index
+      }
+      return applied
     } catch {
       throw error as? NodeError
         ?? NodeError(

@@ -152,7 +152,7 @@ extension StateMachine where Self: Codable & Sendable {
   public func snapshot() throws -> StateCapture {
     let codec = LogCodec.json(Self.self)
     let json = Self.self is AnyClass ? try codec.encode(self) : nil
-    return { [self] in try $0.write(json ?? codec.encode(self)) }
+    return { [self] in try $0.write(codec.requireDecodable(json ?? codec.encode(self))) }
   }
 
   /// Decodes the state from JSON. A missing or unknown field is an error, except for the extra

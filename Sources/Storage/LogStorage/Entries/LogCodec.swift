@@ -40,6 +40,12 @@ public struct LogCodec<Value>: Sendable {
     self.encode = encode
     self.decode = decodeInPlace
   }
+
+  /// Returns `encoded` if it can be decoded. A snapshot that cannot must not replace any entries.
+  package func requireDecodable(_ encoded: Bytes) throws -> Bytes {
+    _ = try decode(encoded)
+    return encoded
+  }
 }
 
 extension LogCodec<Bytes> {

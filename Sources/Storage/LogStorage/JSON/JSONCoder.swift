@@ -39,16 +39,16 @@ struct JSONCoder<Value: Codable>: Sendable {
       try JSONOutline.check(Value.self, text: text, written: nil)
       throw DecodingError.typeMismatch(type, context)
     }
-    if ignoringUnknownFields {
-      guard text.contains(word: 0x3A_6E75) else { return value }  // The start of ":null".
-      return (try? JSONOutline.check(Value.self, text: text, written: nil)) ?? value
-    }
+    // The word is the start of ":null".
+    if ignoringUnknownFields, !text.contains(word: 0x3A_6E75) { return value }
     // A value that reproduces its text, in any order, has lost nothing and needs no slow check.
     let written = try encoder.encode(value)
-    if written != text, written.unorderedHash != text.unorderedHash {
-      return try JSONOutline.check(Value.self, text: text, written: written) ?? value
-    }
-    return value
+    guard written != text, written.unorderedHash != text.unorderedHash,
+      let corrected = try JSONOutline.check(
+        Value.self, text: text, written: ignoringUnknownFields ? nil : written)
+    else { return value }
+    // An encoder that writes `null` for `nil` has lost nothing.
+    return try encoder.encode(corrected).count > written.count ? corrected : value
   }
 }
 

@@ -25,8 +25,8 @@ final class JSONOutline: Decodable {
   var isRead = false
   /// Whether `allKeys` had to omit this field, which is how an enum overlooks an unknown case.
   var isOmitted = false
-  /// Whether this `null` is the `.some(nil)` of a nested optional.
-  var isNestedNil = false
+  /// Whether this `null` was decoded as a present value of an optional property.
+  var isNullValue = false
 
   init(from decoder: any Decoder) throws {
     if let object = try? decoder.container(keyedBy: Key.self) {
@@ -50,7 +50,8 @@ final class JSONOutline: Decodable {
   ///   - written: The decoded value, encoded again, or `nil` to skip the search for unread fields.
   ///     A type can write a field that it never reads, such as a `let` with an initial value.
   ///     That loses nothing only if it writes the stored value.
-  /// - Returns: The value if it has a `.some(nil)`, which `JSONDecoder` loses.
+  /// - Returns: The value if it has a present optional that is stored as `null`,
+  ///   which `JSONDecoder` loses.
   @discardableResult
   static func check<Value: Decodable>(_ type: Value.Type, text: Data, written: Data?) throws
     -> Value?
@@ -60,7 +61,7 @@ final class JSONOutline: Decodable {
     var corrected: Value?
     do {
       let value = try TrackingDecoder(base: root, outline: outline).decode(type)
-      if outline.hasNestedNil { corrected = value }
+      if outline.hasNullValue { corrected = value }
     } catch DecodingError.typeMismatch where !outline.paths(where: \.isOmitted).isEmpty {
       try reject(outline.paths(where: \.isOmitted))
     }
@@ -78,7 +79,7 @@ final class JSONOutline: Decodable {
     return corrected
   }
 
-  private var hasNestedNil: Bool { isNestedNil || children.values.contains(where: \.hasNestedNil) }
+  private var hasNullValue: Bool { isNullValue || children.values.contains(where: \.hasNullValue) }
 
   /// Gives access to the decoder of a whole text, which stays valid after `decode` returns.
   private struct Root: Decodable {

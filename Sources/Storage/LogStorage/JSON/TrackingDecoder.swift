@@ -51,14 +51,15 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
       try field(key).decode(type)
     }
 
-    /// The standard implementation turns the `.some(nil)` of a nested optional into `nil`.
+    /// The standard implementation loses a value that is stored as `null`, such as `.some(nil)`.
     func decodeIfPresent<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value? {
       guard contains(key) else { return nil }
-      if try decodeNil(forKey: key) {
-        guard type is any OptionalValue.Type else { return nil }
-        read(key.stringValue)?.isNestedNil = true
+      guard try decodeNil(forKey: key) else { return .some(try decode(type, forKey: key)) }
+      guard case .success(let value) = Result(catching: { try decode(type, forKey: key) }) else {
+        return nil
       }
-      return .some(try decode(type, forKey: key))
+      read(key.stringValue)?.isNullValue = true
+      return .some(value)
     }
 
     // The protocol's default implementations for these two types always throw.
@@ -146,7 +147,3 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     }
   }
 }
-
-private protocol OptionalValue {}
-
-extension Optional: OptionalValue {}

@@ -16,7 +16,9 @@ extension SegmentedLog {
   public func saveSnapshot<State: Sendable>(
     _ state: State, codec: LogCodec<State>, through index: LogIndex
   ) async throws(LogError) {
-    try await saveSnapshot(through: index) { try $0.write(codec.encode(state)) }
+    try await saveSnapshot(through: index) {
+      try $0.write(codec.requireDecodable(codec.encode(state)))
+    }
   }
 
   /// Streams a state into a snapshot, then trims the log through the previous snapshot.
