@@ -155,13 +155,18 @@ def test_pending_records_can_be_claimed_after_they_have_used_the_reserve(cluster
     assert node.call(*read, ">")
 
 
-def test_many_small_replies_count_like_a_large_one(cluster):
+@pytest.mark.parametrize(
+    "requests",
+    [b"XRANGE s - + COUNT 127\r\n" * 150, b"XRANGE s - + COUNT 1\r\n" * 1024],
+    ids=["short", "tiny"],
+)
+def test_many_small_replies_count_like_a_large_one(cluster, requests):
     start(cluster, size=1)
     node = cluster[1]
     pipeline(node, [b"XADD s * f v".split()] * 200)
     with contextlib.ExitStack() as stack:
         for client in [stack.enter_context(Connection(node.client_port)) for _ in range(700)]:
-            client.try_send(encode(*b"XRANGE s - + COUNT 127".split()) * 150)
+            client.try_send(requests)
         for _ in range(5):
             cluster.wait_until(lambda: node.try_call("SET", "key", "value"), "a write succeeds")
     cluster.stop()

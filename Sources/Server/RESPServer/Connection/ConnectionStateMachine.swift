@@ -94,6 +94,8 @@ struct ConnectionStateMachine: ~Copyable {
   // The state of the current event loop turn.
   private var dispatchCount = 0
   private var sentBytes = 0
+  /// The memory after which a batch takes no further request.
+  private var batchBytesMax = 0
   /// Whether the inbox has run out of complete requests.
   private var needsInput = false
 
@@ -236,7 +238,10 @@ struct ConnectionStateMachine: ~Copyable {
   // MARK: Actions
 
   /// Resets the per-turn limits at the start of an event loop turn.
-  mutating func beginTurn() { (dispatchCount, sentBytes, needsInput) = (0, 0, false) }
+  mutating func beginTurn(batchBytesMax: Int) {
+    (dispatchCount, sentBytes, needsInput) = (0, 0, false)
+    self.batchBytesMax = batchBytesMax
+  }
 
   /// Returns the next action, given whether the channel can accept more replies.
   mutating func next(isWritable: Bool, _ turns: TurnScheduler) -> Action {
@@ -295,7 +300,7 @@ struct ConnectionStateMachine: ~Copyable {
     }
     if let batch = postponed.take() { return startBatch(batch) }
     var (batch, hasScan, steps) = (RequestBatch(), false, Self.parserStepsMax)
-    while let item = inbox.next(steps: &steps) {
+    while batch.allocatedBytes <= batchBytesMax, let item = inbox.next(steps: &steps) {
       if case .request(let arguments) = item {
         let kind = client.classify(arguments)
         // A scan never shares a batch with a write, which would tie it to the state machine lane.

@@ -31,6 +31,8 @@ enum OutboundReply: Sendable {
     }
   }
 
+  /// The memory of the objects that make up even a short reply with stream records.
+  static let overheadBytes = 768
   static let smallBytesMax = 16 << 10
   /// The maximum size of a bulk string reply, in bytes. It equals `Keyspace.stringBytesMax`.
   private static let valueBytesMax = 512 << 20
@@ -87,7 +89,7 @@ enum OutboundReply: Sendable {
     case .small(let reply, _): reply.estimatedSize
     case .large(let bytes): bytes.count
     case .value(let value, let offset): value.bytes.count - offset
-    case .streamed(let reply): reply.estimatedSize
+    case .streamed(let reply): reply.estimatedSize + Self.overheadBytes
     }
   }
 }

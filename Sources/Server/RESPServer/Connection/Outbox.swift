@@ -12,6 +12,8 @@ struct Outbox {
   private var backlog = Deque<OutboundReply>()
   /// The approximate size of `backlog`.
   private var backlogBytes = 0
+  /// The bytes that have been taken from a large reply, which stays in memory until its end.
+  private var takenBytes = 0
   /// The encoded bytes to send next.
   private var chunk = ByteBuffer()
 
@@ -23,7 +25,7 @@ struct Outbox {
 
   /// Whether `backlog` is empty. The current chunk may still hold unsent bytes.
   var isBacklogEmpty: Bool { backlog.isEmpty }
-  var memoryBytes: Int { backlogBytes + chunk.readableBytes }
+  var memoryBytes: Int { backlogBytes + takenBytes + chunk.readableBytes }
 
   mutating func add(_ outbound: consuming OutboundReply, _ encoder: ReplyEncoder) {
     if isBacklogEmpty, chunk.readableBytes < Self.chunkBytes { return encode(outbound, encoder) }
@@ -73,11 +75,13 @@ struct Outbox {
       let count = min(bytes.count, Self.chunkBytes - chunk.readableBytes)
       let part: Bytes = bytes[0..<count]
       chunk.writeBytes(part.span)
+      takenBytes = count < bytes.count ? takenBytes + count : 0
       if count < bytes.count { prepend(.large(bytes[count..<bytes.count])) }
     case .value(let value, let offset):
       if offset == 0 { chunk.writeString("$\(value.bytes.count)\r\n") }
       let end = min(value.bytes.count, offset + max(Self.chunkBytes - chunk.readableBytes, 1))
       chunk.writeBytes(value.bytes[offset..<end])
+      takenBytes = end < value.bytes.count ? end : 0
       if end < value.bytes.count {
         prepend(.value(value, offset: end))
       } else {

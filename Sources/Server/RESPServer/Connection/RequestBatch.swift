@@ -62,7 +62,10 @@ struct RequestBatch {
   }
   var isEmpty: Bool { requests.isEmpty }
   /// `memoryBytes` and the allocation of each argument, which dominates if the arguments are short.
-  var allocatedBytes: Int { memoryBytes + 40 * argumentCount }
+  /// It includes a short reply to each request, for which `ReplyBuilder` reserves nothing.
+  var allocatedBytes: Int {
+    memoryBytes + 40 * argumentCount + OutboundReply.overheadBytes * requests.count
+  }
   /// An upper bound on what the batch adds to `Keyspace.usedBytes`. No command stores more than its
   /// arguments, 128 bytes of overhead per argument, and its deliveries.
   var growthBytesMax: Int { memoryBytes + 112 * argumentCount + deliveryBytes }

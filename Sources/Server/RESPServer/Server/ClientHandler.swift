@@ -241,7 +241,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   private func takeTurn() {
     isProcessing = true
-    connection.beginTurn()
+    connection.beginTurn(batchBytesMax: service.clients.batchBytesMax)
     while executeNextAction() {}
     isProcessing = false
     if pin != nil, !connection.hasUnsentReplies { pin.take()?.release() }

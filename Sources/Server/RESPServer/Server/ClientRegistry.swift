@@ -37,6 +37,9 @@ final class ClientRegistry: @unchecked Sendable {
 
   /// The memory of all clients' requests and replies.
   var memoryBytes: Int { chargedBytes.load(ordering: .relaxed) }
+  /// The memory for a new batch. Closing a connection does not free its batch, so batches shrink
+  /// to one request before the budget runs out.
+  var batchBytesMax: Int { max(memoryBytesMax - memoryBytes, 0) / 16 / (1 + handlers.count / 64) }
   /// The totals since startup that `INFO` reports.
   var traffic = (inputBytes: 0, outputBytes: 0, rejectedConnections: 0)
 
