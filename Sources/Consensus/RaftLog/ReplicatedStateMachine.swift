@@ -253,19 +253,27 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     payload: Bytes, fence: Term? = nil, freesSpace: Bool = false,
     _ reply: consuming @escaping @Sendable (Result<Machine.Output, ReplicatedLogError>) -> Void
   ) {
-    // Only during an upgrade is it necessary to decode the command.
-    if case let active = preparedRuntime.activeVersion, active < Machine.supportedVersion,
-      let command = try? codec.decode(payload),
-      case let version = Machine.requiredVersion(for: command), version > active
+    let runtime = preparedRuntime
+    if runtime.activeVersion < Machine.supportedVersion,
+      let error = rejection(of: payload, active: runtime.activeVersion)
     {
-      let message =
-        "the command needs version \(version), but the active version is \(active); upgrade all "
-        + "members"
-      return reply(.failure(ReplicatedLogError(.inactiveVersion, message)))
+      return reply(.failure(error))
     }
-    unsafe preparedRuntime.perform(
+    unsafe runtime.perform(
       payload, options: ProposalOptions(fence: fence, freesSpace: freesSpace),
       for: ProposalWaiter(reply))
+  }
+
+  /// This method is never inlined, so that only an upgrade pays for its type metadata.
+  @inline(never)
+  private func rejection(of payload: Bytes, active: Int) -> ReplicatedLogError? {
+    guard let command = try? codec.decode(payload),
+      case let version = Machine.requiredVersion(for: command), version > active
+    else { return nil }
+    return ReplicatedLogError(
+      .inactiveVersion,
+      "the command needs version \(version), but the active version is \(active); upgrade all members"
+    )
   }
 
   /// Makes one attempt at a linearizable read, without waiting for a leader.

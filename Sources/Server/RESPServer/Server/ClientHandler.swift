@@ -283,7 +283,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     sentBytes += chunk.readableBytes
     service.clients.traffic.outputBytes += chunk.readableBytes
     if sampledWriteBufferBytes > 0, coalesced == nil { coalesceUntilDrained(context) }
-    if coalesced != nil, chunk.readableBytes < Self.coalescedBytesMax {
+    if case .some = coalesced, chunk.readableBytes < Self.coalescedBytesMax {
       coalesced!.writeImmutableBuffer(chunk)
       if coalesced!.readableBytes >= Self.coalescedBytesMax { flushCoalesced() }
     } else {
@@ -302,7 +302,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   private func flushCoalesced(leaving next: @autoclosure () -> ByteBuffer? = ByteBuffer()) {
-    guard coalesced != nil, let bytes = exchange(&coalesced, with: next()), bytes.readableBytes > 0
+    guard case .some = coalesced, let bytes = exchange(&coalesced, with: next()),
+      bytes.readableBytes > 0
     else { return }
     context?.writeAndFlush(wrapOutboundOut(bytes), promise: nil)
   }

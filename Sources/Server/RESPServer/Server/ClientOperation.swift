@@ -336,7 +336,15 @@ final class ClientOperation: @unchecked Sendable {
       case .success(let output), .checked(_, let output?): output.pinIndex
       default: .max
       }
-    service.deliver(pinning: index) { [self] in handleAttemptResult() }
+    guard index == .max else {
+      return service.deliver(pinning: index) { [self] in handleAttemptResult() }
+    }
+    // This equals `deliver`, but usually saves the allocation of a closure.
+    service.host.execute { [self] in
+      if !service.turns.runNow({ handleAttemptResult() }) {
+        service.turns.enqueue(in: .clients, handleAttemptResult)
+      }
+    }
   }
 
   private func handleAttemptResult() {
