@@ -50,6 +50,15 @@ import Testing
     #expect(try tolerant.decode(tolerant.encode(patches)) == patches)
   }
 
+  @Test func nullStaysNilForALenientType() throws {
+    struct Lenient: Codable, Equatable {
+      var name = "unknown"
+      init(from decoder: any Decoder) {}
+    }
+    struct Row: Codable, Equatable { var verdict: Lenient? }
+    #expect(try LogCodec.json(Row.self).decode(Bytes(Data(#"{"verdict":null}"#.utf8))) == Row())
+  }
+
   // MARK: Unknown and missing fields
 
   @Test(arguments: [

@@ -79,6 +79,10 @@ final class JSONOutline: Decodable {
     return corrected
   }
 
+  static func text(of value: some Encodable) -> String? {
+    try? String(decoding: JSONEncoder().encode(value), as: UTF8.self)
+  }
+
   private var hasNullValue: Bool { isNullValue || children.values.contains(where: \.hasNullValue) }
 
   /// Gives access to the decoder of a whole text, which stays valid after `decode` returns.

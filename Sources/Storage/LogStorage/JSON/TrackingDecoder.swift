@@ -55,9 +55,10 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     func decodeIfPresent<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value? {
       guard contains(key) else { return nil }
       guard try decodeNil(forKey: key) else { return .some(try decode(type, forKey: key)) }
-      guard case .success(let value) = Result(catching: { try decode(type, forKey: key) }) else {
-        return nil
-      }
+      // A lenient type also decodes from `null`, but as a value that was never stored.
+      guard case .success(let value) = Result(catching: { try decode(type, forKey: key) }),
+        let list = [value] as? any Encodable, JSONOutline.text(of: list) == "[null]"
+      else { return nil }
       read(key.stringValue)?.isNullValue = true
       return .some(value)
     }
