@@ -201,6 +201,7 @@ package struct Keyspace: Sendable {
 
   /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.
   mutating func removeAll() {
+    guard !items.isEmpty else { return }
     if count < DeletionHistory.slotCount {
       for (_, key) in keysBySerial.elements { deletions.record(key, at: version) }
     } else {

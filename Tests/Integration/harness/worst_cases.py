@@ -24,8 +24,6 @@ SIZES = {
     "sources": 10_000,
     # The most commands in a transaction, apart from a few others.
     "queued": 49_990,
-    # The most stream operations in a transaction.
-    "lookups": 16_380,
     "keys": 1_000_000,
     "consumers": 100_000,
     "sessions": 16_384,
@@ -383,7 +381,7 @@ KEY_WRITES = [
 STREAM_WRITES = [
     command("XADD other * f <value>; XREVRANGE other + - COUNT 1", "$N"),
     command("XADD other * max[f v]; XREVRANGE other + - COUNT 1", "$N"),
-    command("MULTI; lookups x XGROUP DELCONSUMER log workers missing; EXEC", "*N"),
+    command("MULTI; sources x XGROUP DELCONSUMER log workers missing; EXEC", "*N"),
     command("DEL <key>; XADD <key> * f v; XGROUP CREATE <key> g 0; SET <key> 1", ":1"),
     command("max x XSETID log 1#", "+OK"),
     command("max x XGROUP SETID log g000000000001 %", "+OK"),
@@ -402,7 +400,7 @@ STREAM_WRITES = [
             send("XGROUP CREATE log sparse 0; XCLAIM log sparse c 0 sources[%-1] FORCE", "+OK"),
             send("SET a b; 40 x XAUTOCLAIM log sparse c 100000000 0 COUNT 1000", "+OK"),
             send("MULTI; sources x XAUTOCLAIM log sparse c 100000000 0; EXEC", "*N"),
-            send("MULTI; XCLAIM log sparse c 100000000 lookups[%-1]; EXEC", "*1"),
+            send("MULTI; XCLAIM log sparse c 100000000 sources[%-1]; EXEC", "*1"),
         ],
     ),
     unbounded("XCLAIM log workers <name> 0 max[%-1]", "*N"),

@@ -53,9 +53,7 @@ struct QueuedTransaction {
     }
     try check(memoryBytes, bytesMax, "bytes")
     try check(count, Self.countMax, "commands")
-    try check(demand.deliveryCount, StreamRead.sourcesMax, "group reads and claims")
-    try check(
-      demand.lookupCount, 16_384, "stream operations other than XADD")
+    try check(demand.lookupCount, StreamRead.sourcesMax, "stream operations other than XADD")
   }
 
   /// Makes a session cover the transaction. Every replica must then record its reply.

@@ -21,9 +21,7 @@ struct WriteDemand {
   /// Whether a command examines an amount of data that its arguments do not limit.
   var hasScan = false
   private(set) var growth = Growth.nothing
-  /// The number of streams from which the commands read or claim records for a consumer.
-  private(set) var deliveryCount = 0
-  /// The memory that those deliveries can add to the keyspace. It also stands for their work.
+  /// The memory that group reads and claims can add to the keyspace. It also stands for their work.
   private(set) var deliveryBytes = 0
   /// The number of groups and records that the commands look up, even if they change nothing.
   private(set) var lookupCount = 0
@@ -34,19 +32,16 @@ struct WriteDemand {
     case .session(.perform(let inner, _)): add(inner)
     case .readGroup(let read):
       growth = max(growth, read.addsPendingRecords ? .pendingRecords : .consumers)
-      deliveryCount += read.sources.count
       lookupCount += read.sources.count
       deliveryBytes += read.growthBytesMax
     case .autoClaim(let claim):
       hasScan = true
       lookupCount += 1
       growth = max(growth, .consumers)
-      deliveryCount += 1
       deliveryBytes += claim.growthBytesMax
     case .claim(let claim):
       growth = max(growth, claim.isForced ? .pendingRecords : .consumers)
-      deliveryCount += 1
-      lookupCount += claim.ids.count
+      lookupCount += max(1, claim.ids.count)
     case .deleteRecords(_, let ids): lookupCount += ids.count
     case .group, .acknowledge, .trimStream, .setStreamID, .setRetention: lookupCount += 1
     default: break

@@ -128,8 +128,9 @@ package final class RESPServer: Service, @unchecked Sendable {
     ServerBootstrap(group: host.loop, childGroup: host.loop)
       .serverChannelOption(.backlog, value: 1024)
       .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
-      // The connections inherit this limit on the input that one event can bring; see `ReadPacer`.
+      // The connections inherit these limits on the bytes that one event moves; see `ReadPacer`.
       .serverChannelOption(.socketOption(.so_rcvbuf), value: 192 << 10)
+      .serverChannelOption(.socketOption(.so_sndbuf), value: 192 << 10)
       .serverChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture {
           try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
