@@ -190,17 +190,25 @@ public final class POSIXDirectory: StorageDirectory {
     return lock
   }
 
-  private func lockDirectory(for lock: POSIXLock) throws(StorageError) {
+  /// Excludes writers without appearing as one, because readers trust a writer to finish a torn tail.
+  package func lockOutWriters() throws(StorageError) -> any DirectoryLock {
+    let directoryLock = POSIXLock()
+    return try lockDirectory(for: directoryLock) ? directoryLock : lock()
+  }
+
+  /// Returns whether the file system can lock directories.
+  @discardableResult
+  private func lockDirectory(for lock: POSIXLock) throws(StorageError) -> Bool {
     // Use a separate descriptor, so that closing it releases the lock while this object stays open.
     let directory = try retrying(.lock, path) {
       unsafe openat(descriptor, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     }
     lock.adopt(directory)
-    guard flock(directory, LOCK_EX | LOCK_NB) != 0 else { return }
+    guard flock(directory, LOCK_EX | LOCK_NB) != 0 else { return true }
     switch lastError() {
     case .notSupported, .invalidArgument, .badFileDescriptor, .noLocks:
       // This file system cannot lock directories. Rely on the `LOCK` file alone.
-      return
+      return false
     default: throw Self.lockFailure(path)
     }
   }

@@ -121,6 +121,16 @@ import Testing
     }
   #endif
 
+  @Test func lockingOutWritersDoesNotLookLikeAWriter() throws {
+    let temporary = TemporaryDirectory()
+    let directory = try POSIXDirectory(path: temporary.path)
+    let lock = try directory.lockOutWriters()
+    #expect(try !directory.isLocked())
+    #expect(throws: StorageError.self) { try directory.lock() }
+    lock.release()
+    try POSIXDirectory(path: temporary.path).lock().release()
+  }
+
   /// If `LOCK` is not a regular file, `lock()` throws and `isLocked()` returns `false`. Neither
   /// call may block on a FIFO or follow a symbolic link.
   @Test(arguments: [

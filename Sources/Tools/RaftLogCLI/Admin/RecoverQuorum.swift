@@ -146,7 +146,7 @@ struct RecoverQuorum: RaftlogCommand {
   /// rescued disk, which needs no lock.
   private static func lock(_ directory: POSIXDirectory) throws -> (any DirectoryLock)? {
     do {
-      return try directory.lock()
+      return try directory.lockOutWriters()
     } catch  where error.errno == .readOnlyFileSystem {
       return nil
     }
