@@ -74,6 +74,12 @@ struct RepairPlanner {
     let snapshot = newestSnapshot
     let firstNeeded = snapshot.map { max($0.boundary.index + 1, recordedStart ?? 0) } ?? .max
     let isMember = evidence.belongsToNode
+    if let index = snapshot?.position.index, !isMember, recordedStart == nil, index + 1 < start {
+      throw LogError(
+        .lost,
+        "\(evidence.path) was not modified: it lacks \(RangeFormat.entries(index + 1, start - 1)) "
+          + "after its snapshot; restore a backup, or copy the rest with `walinspect salvage`")
+    }
     func select(_ side: RepairPlan.Keep) -> SegmentChain.Selection {
       let kept = chain.select(side, from: start, isCompacted: recordedStart != nil)
       // A standalone log cannot keep entries that a gap separates from its snapshot.
