@@ -91,6 +91,12 @@ import Testing
     #expect(keyspace.snapshotRecords == replica.snapshotRecords)
   }
 
+  @Test func elementsOfACachedReplyCountWithTheirMemory() throws {
+    var table = SessionTable<Reply>()
+    table.record(1, in: table.open(), reply: .array(Array(repeating: .bulk("v"), count: 1000)))
+    #expect(table.largeReplyBytes > 1000 * (MemoryLayout<Reply>.stride + 48))
+  }
+
   @Test func oneEntryCachesALimitedAmountOfReplies() throws {
     var keyspace = Keyspace()
     let requests = (1...100).map { command("RAFT SESSION 1 \($0) GETEX k") }

@@ -1,6 +1,16 @@
 import RESPCodec
 
-extension Reply: SessionReply {}
+extension Reply: SessionReply {
+  package var memoryBytes: Int {
+    // An element has an allocation of its own, and a slot in an array that may be half empty.
+    switch self {
+    case .array(let items), .set(let items): items.reduce(16) { $0 + 80 + $1.memoryBytes }
+    case .map(let pairs), .pairs(let pairs):
+      pairs.reduce(16) { $0 + 160 + $1.key.memoryBytes + $1.value.memoryBytes }
+    default: estimatedSize
+    }
+  }
+}
 
 /// Identifies a request in a client session.
 package struct RequestNumber: Hashable, Sendable {

@@ -91,8 +91,8 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
   /// Replaces or removes a session, and keeps the account of large replies.
   private mutating func store(_ session: Session?, as id: UInt64) {
     var session = session
-    if largeReplies.remove(id) != nil { largeReplyBytes -= sessions[id]!.reply!.estimatedSize }
-    let bytes = session?.reply?.estimatedSize ?? 0
+    if largeReplies.remove(id) != nil { largeReplyBytes -= sessions[id]!.reply!.memoryBytes }
+    let bytes = session?.reply?.memoryBytes ?? 0
     if bytes > Self.replyBytesMax {
       session?.reply = nil
     } else if bytes > Self.smallReplyBytesMax {
@@ -109,7 +109,7 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
     let oldestFirst = largeReplies.map { (sessions[$0]!.lastUsed, $0) }.sorted { $0 < $1 }
     for (_, id) in oldestFirst where largeReplyBytes > Self.largeReplyBytesMax / 4 * 3 {
       largeReplies.remove(id)
-      largeReplyBytes -= sessions[id]!.reply.take()!.estimatedSize
+      largeReplyBytes -= sessions[id]!.reply.take()!.memoryBytes
     }
   }
 
