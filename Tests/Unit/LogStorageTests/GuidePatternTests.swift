@@ -1,3 +1,6 @@
+import LogFormat
+import LogIO
+import LogRecovery
 import LogStorage
 import SimulatedIO
 import SystemPackage
@@ -41,6 +44,29 @@ import Testing
       disk = SharedDisk()
       disk.withDisk { $0.state = survived }
     }
+  }
+
+  @Test func repairRefusesAGapAfterTheSnapshot() async throws {
+    let disk = SharedDisk()
+    let log = try SegmentedLog.open(disk, options: .tiny, seed: 1)
+    let bank = try await Bank(TypedLog(log, codec: .json(Payment.self)))
+    for amount in 1...40 {
+      try await bank.record(Payment(amount: amount))
+      if amount == 1 { try await bank.saveSnapshot() }
+    }
+    try await log.close()
+    let names = try disk.list().map(\.name).sorted()
+    let segments = names.filter { SegmentName($0) != nil }
+    for name in segments.dropLast() + names.filter({ $0.hasPrefix("MANIFEST") }) {
+      try disk.remove(name)
+    }
+    var random = SeededGenerator(seed: 1)
+    let error = #expect(throws: LogError.self) {
+      try RepairPlan.make(
+        for: Diagnosis(.collect(disk, depth: .full)), in: disk, accepting: [], keep: .before,
+        using: &random)
+    }
+    #expect(error?.description.contains("after its snapshot") == true)
   }
 
   /// Records six payments, and cancels two of them. One writer also saves a snapshot.

@@ -71,7 +71,7 @@ struct RepairPlanner {
     // If the manifests disagree, use the lower first index, which keeps more entries.
     let recordedStart = manifests.map(\.firstIndex).min()
     let start = rebuildsManifest ? recordedStart ?? first.firstIndex : state.firstIndex
-    let snapshot = newestSnapshot
+    let snapshot = try LogError.wrapping { try newestSnapshot() }
     let firstNeeded = snapshot.map { max($0.boundary.index + 1, recordedStart ?? 0) } ?? .max
     let isMember = evidence.belongsToNode
     if let index = snapshot?.position.index, !isMember, recordedStart == nil, index + 1 < start {
@@ -115,8 +115,11 @@ struct RepairPlanner {
     try requireConsistentTerms(through: kept.last)
   }
 
-  private var newestSnapshot: SnapshotHeader? {
-    evidence.files.compactMap { SnapshotName($0.name) }.sorted(by: >)
+  private func newestSnapshot() throws -> SnapshotHeader? {
+    let names = evidence.files.filter { $0.kind == .regular }.compactMap { SnapshotName($0.name) }
+    // A snapshot that cannot be opened may be intact.
+    for name in names where !evidence.isLive { _ = try directory.open(name.description, .read) }
+    return names.sorted(by: >)
       .compactMap { try? SnapshotContent($0.description, in: directory) }
       .first { (try? $0.verify()) != nil }?.header
   }
