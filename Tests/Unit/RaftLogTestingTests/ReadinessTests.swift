@@ -149,6 +149,27 @@ import Testing
     #expect(try await cluster.reason(of: 1) == .diskStalled)
   }
 
+  @Test(arguments: [HostLane.reader, .stateMachine], 1...3)
+  func stalledLeaderYieldsOnlyToAWorkingMember(_ lane: HostLane, stalled: NodeID) async throws {
+    let cluster = try makeCluster()
+    let leader = try cluster.leader()
+    let victims = (0..<stalled).map { (leader + $0 - 1) % 3 + 1 }
+    let before = try #require(try await cluster.run { try await cluster[leader].status() })
+    for id in victims { cluster.stall(lane, of: id, for: .seconds(30)) }
+    cluster.start { try await cluster[leader].perform(1) }
+    cluster.advance(by: .seconds(20))
+    let after = try #require(try await cluster.run { try await cluster[leader].status() })
+    #expect(after.term == before.term + (stalled < 3 ? 1 : 0))
+    #expect(victims.contains(try #require(after.leader)) == (stalled == 3))
+    #expect(cluster[leader].preparedRuntime.outage != nil)
+
+    cluster.advance(by: .seconds(12))
+    let current = try cluster.leader()
+    let recovered = try #require(victims.first { $0 != current })
+    try await cluster.run { try await cluster[current].transferLeadership(to: recovered) }
+    #expect(try cluster.leader() == recovered)
+  }
+
   @Test func leaderWhoseFollowersCannotSyncIsNotReady() async throws {
     let cluster = try makeCluster()
     let leader = try cluster.leader()

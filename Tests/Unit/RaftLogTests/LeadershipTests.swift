@@ -36,7 +36,8 @@ import Testing
     let error = await #expect(throws: ReplicatedLogError.self) {
       try await cluster.run { try await cluster[leader].transferLeadership(to: stopping[0]) }
     }
-    #expect(error?.message == "node \(stopping[0]) is shutting down; choose another voter")
+    #expect(
+      error?.message == "node \(stopping[0]) is shutting down or stalled; choose another voter")
     cluster.resign(leader)
     cluster.advance(by: .seconds(1))
     #expect(cluster[staying].preparedRuntime.leaderTerm == term + 1)

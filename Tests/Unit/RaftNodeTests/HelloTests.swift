@@ -37,7 +37,7 @@ import Testing
     withTerm.stateBytesMax = 78
     withTerm.clusterName = ClusterName("shard é")
     withTerm.supportedVersion = 90
-    withTerm.isStopping = true
+    withTerm.declinesLeadership = true
     withTerm.isRecipientRolledBack = true
     for hello in [
       hello(), hello(isBootstrapped: false, boots: 1...16), withoutGroup, withTerm, withAddress,

@@ -11,7 +11,7 @@ package import LogFormat
 ///          4    4  magic "RLHI"
 ///          8    2  oldest supported protocol version
 ///         10    2  newest supported protocol version
-///         12    1  state: 0 no cluster, 1 agreed to bootstrap, 2 bootstrapped, 3 also stopping
+///         12    1  state: 0 no cluster, 1 agreed to bootstrap, 2 bootstrapped, 3 declines to lead
 ///         13    1  1 if the recipient was rolled back, otherwise 0
 ///         14    2  highest version that the sender's state machine supports
 ///         16    8  node ID
@@ -67,8 +67,8 @@ package struct Hello: Hashable, Sendable {
   /// Whether the recipient's boot history omits a boot that the sender saw earlier. A reply with
   /// this flag rejects the connection.
   package var isRecipientRolledBack = false
-  /// Whether the sender, which must be bootstrapped, is shutting down and should not lead.
-  package var isStopping = false
+  /// Whether the sender, which must be bootstrapped, is shutting down or stalled.
+  package var declinesLeadership = false
   /// The sender's address, or an empty string. A recipient that has no address for the sender uses
   /// this one to connect back.
   package var address: String
@@ -93,7 +93,7 @@ package struct Hello: Hashable, Sendable {
     writer.u32(Self.magic)
     writer.u16(versions.lowerBound)
     writer.u16(versions.upperBound)
-    writer.u8(identity.group == nil ? 0 : !identity.isBootstrapped ? 1 : isStopping ? 3 : 2)
+    writer.u8(identity.group == nil ? 0 : !identity.isBootstrapped ? 1 : declinesLeadership ? 3 : 2)
     writer.u8(isRecipientRolledBack ? 1 : 0)
     writer.u16(UInt16(supportedVersion))
     writer.u64(identity.id)
@@ -146,7 +146,7 @@ package struct Hello: Hashable, Sendable {
     versions = oldest...newest
     identity = PeerIdentity(
       id: id, incarnation: incarnation, group: state == 0 ? nil : group, isBootstrapped: state >= 2)
-    isStopping = state == 3
+    declinesLeadership = state == 3
     boots = []
     for _ in 0..<count {
       boots.append(Boot(counter: try reader.counter(), random: try reader.u64()))

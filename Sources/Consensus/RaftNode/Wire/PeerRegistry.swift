@@ -21,7 +21,7 @@ package struct PeerRegistry: Sendable {
     var clientAddress = ""
     /// The supported version in the peer's latest handshake.
     var supportedVersion = 1
-    var isStopping = false
+    var declinesLeadership = false
   }
 
   /// One record per incarnation, ordered from the oldest handshake to the newest.
@@ -50,7 +50,9 @@ package struct PeerRegistry: Sendable {
     if let boot = hello.boots.last {
       (record.boot, record.clientAddress) = (boot, hello.clientAddress)
     }
-    (record.supportedVersion, record.isStopping) = (hello.supportedVersion, hello.isStopping)
+    (record.supportedVersion, record.declinesLeadership) = (
+      hello.supportedVersion, hello.declinesLeadership
+    )
     peers.append(record)
     if peers.count > Self.peersMax { peers.removeFirst() }
   }
@@ -65,9 +67,9 @@ package struct PeerRegistry: Sendable {
     peers.last { $0.incarnation == incarnation }?.supportedVersion
   }
 
-  /// Returns whether the latest handshake of an incarnation announced a shutdown.
-  package func isStopping(_ incarnation: UID) -> Bool {
-    peers.last { $0.incarnation == incarnation }?.isStopping ?? false
+  /// Returns whether the latest handshake of an incarnation declined leadership.
+  package func declinesLeadership(_ incarnation: UID) -> Bool {
+    peers.last { $0.incarnation == incarnation }?.declinesLeadership ?? false
   }
 
   /// Records the boot in an admitted reply that came from the peer's configured address.

@@ -10,9 +10,7 @@ import Synchronization
 /// messages with a leader that has a quorum, and tells it how far it must apply to be current. The
 /// monitor also watches the lanes and the commit index for work that does not advance.
 ///
-/// Invariants:
-/// - Readiness never affects Raft's decisions.
-/// - Only `outage` may be used outside the event loop.
+/// Only `outage` may be used outside the event loop.
 final class ReadinessMonitor: @unchecked Sendable {
   /// How often the owner must call `update`.
   static let interval = Duration.milliseconds(250)
@@ -101,7 +99,8 @@ final class ReadinessMonitor: @unchecked Sendable {
     observe(member, status)
     let readiness = evaluate(member, status)
     let isStuck =
-      areWritesStalled || isUnconfirmed || (!isCurrent && applied.stalledFor > grace)
+      areWritesStalled || isReaderStalled || isUnconfirmed
+      || (!isCurrent && applied.stalledFor > grace)
     let start = self.outage?.start ?? now
     let outage: Outage? =
       if readiness.reason == .removed {

@@ -45,9 +45,11 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   /// know the new term and still forward proposals to this node. If it closed its connections
   /// earlier, the outcome of those proposals would be unknown.
   private var forwardingEnd: Duration?
-  /// The voters to which a stopping leader has tried to transfer leadership in its term.
+  /// The voters to which a stopping or stalled leader has tried to transfer leadership.
   private var triedSuccessors: [NodeID] = []
   private var isHandingOver = false
+  /// When a stalled leader next tries to transfer leadership.
+  private var nextHandOver = Duration.zero
   /// The completions of `resign` that wait for a transfer.
   private var resignations: [() -> Void] = []
   /// The error to report when the log has closed.
@@ -185,7 +187,24 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     waiters.update(isLaneBlocked: monitor.isStateMachineStalled)
     subscriptions.failRequests(in: outage, isReaderStalled: monitor.isReaderStalled)
     proposals.update(outage, areWritesStalled: monitor.areWritesStalled, context: self)
+    if !isShutdownAnnounced { declineLeadershipIfStalled(member) }
     host.execute(at: host.now + ReadinessMonitor.interval) { [self] in watchReadiness() }
+  }
+
+  /// Clients follow the leader, so it must not be a node that cannot read or apply its log. The core
+  /// steps down by itself if a write stalls.
+  private func declineLeadershipIfStalled(_ member: OpenMember) {
+    let isStalled = monitor.isReaderStalled || monitor.isStateMachineStalled
+    peers.setDeclinesLeadership(isStalled)
+    if !isStalled {
+      // A slow command stalls every member. Give the others time to say so.
+      nextHandOver = host.now + .seconds(1)
+    } else if member.node.roleKind == .leader, !isHandingOver, host.now >= nextHandOver {
+      // A transfer that fails delays the followers' writes, so pause between the attempts.
+      nextHandOver = host.now + member.node.operationTimeout * 10
+      triedSuccessors = []
+      handOver()
+    }
   }
 
   /// Returns the current readiness, or nil if the node has stopped.
@@ -349,10 +368,11 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   func changeCluster(_ change: ClusterChange, _ reply: Reply<LogPosition>) {
     guard let member = member(orFail: reply) else { return }
     if case .transferLeadership(let target) = change, member.node.roleKind == .leader,
-      peers.isStopping(target)
+      peers.declinesLeadership(target)
     {
       return reply.fail(
-        ReplicatedLogError(.invalidRequest, "node \(target) is shutting down; choose another voter")
+        ReplicatedLogError(
+          .invalidRequest, "node \(target) is shutting down or stalled; choose another voter")
       )
     }
     guard case .add = change, member.node.roleKind == .leader, member.comparisons.hasFoundDifference
@@ -408,18 +428,19 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   /// Announces a shutdown and transfers leadership. Calls `completion` once another node leads or
   /// each voter has been tried. The node keeps serving requests.
   func resign(then completion: @escaping @Sendable () -> Void) {
+    if !isShutdownAnnounced { triedSuccessors = [] }
     announceShutdown()
-    peers.announceShutdown()
+    peers.setDeclinesLeadership(true)
     resignations.append(completion)
     handOver()
   }
 
-  /// Transfers leadership to the next voter that is not stopping, if this node leads.
+  /// Transfers leadership to the next voter that does not decline it, if this node leads.
   private func handOver() {
     guard !isHandingOver else { return }
     guard let member = stage.member,
       let successor = member.node.status.successor(except: {
-        triedSuccessors.contains($0) || peers.isStopping($0)
+        triedSuccessors.contains($0) || peers.declinesLeadership($0)
       })
     else { return exchange(&resignations, with: []).forEach { $0() } }
     isHandingOver = true

@@ -19,7 +19,7 @@ final class PeerManager: @unchecked Sendable {
   private var identity: PeerIdentity
   private(set) var acceptedGroup: UID?
   private var isListening = false
-  private var isShutdownAnnounced = false
+  private var isDecliningLeadership = false
   private var addresses: AddressBook
   private var registry = PeerRegistry()
   /// Whether a peer has reported this node's removal since a leader last contacted this node.
@@ -135,14 +135,14 @@ final class PeerManager: @unchecked Sendable {
     }
   }
 
-  /// Tells the peers not to transfer leadership to this node.
-  func announceShutdown() {
-    if !exchange(&isShutdownAnnounced, with: true) { host.announce() }
+  /// Tells the peers whether they must avoid transferring leadership to this node.
+  func setDeclinesLeadership(_ declines: Bool) {
+    if exchange(&isDecliningLeadership, with: declines) != declines { host.announce() }
   }
 
-  /// Returns whether a member has announced its shutdown, and has not restarted since.
-  func isStopping(_ peer: NodeID) -> Bool {
-    member?.node.incarnation(of: peer).map { registry.isStopping($0) } ?? false
+  /// Returns whether a member's latest handshake says that it is shutting down or stalled.
+  func declinesLeadership(_ peer: NodeID) -> Bool {
+    member?.node.incarnation(of: peer).map { registry.declinesLeadership($0) } ?? false
   }
 
   func shutdown() {
@@ -168,7 +168,7 @@ extension PeerManager: PeerDelegate {
       identity, address: localAddress?.address ?? "", clientAddress: clientAddress ?? "")
     hello.stateBytesMax = stateLimits.local
     hello.clusterName = clusterName
-    hello.isStopping = isShutdownAnnounced
+    hello.declinesLeadership = isDecliningLeadership
     hello.supportedVersion = applier.supportedVersion
     if let member { hello.boots = member.node.boots }
     return hello
