@@ -90,7 +90,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// tool has time to send its request.
   private static let evictionAgeMin = Duration.seconds(1)
   /// The size of the write buffer above which the next part of a reply is not loaded yet.
-  private static let streamedBytesMax = 1 << 20
+  private static let streamedBytesMax = 128 << 10
   /// The number of bytes that may be written before the write buffer is sampled again.
   private static let sampleIntervalBytes = 4 << 10
   private static let coalescedBytesMax = 8 << 10
