@@ -50,7 +50,7 @@ struct Read: RaftlogCommand {
         "\(data.path): the manifest is lost; run `walinspect salvage` to extract the readable "
           + "entries, or `walinspect repair` to rebuild the manifest")
     }
-    try validateRange(view)
+    try range.require(start: view.firstIndex, of: data.path)
     do {
       try follow ? tail(view, directory) : print(view, directory)
     } catch let error as LogError where error.code == .corrupt || error.code == .lost {
@@ -65,10 +65,7 @@ struct Read: RaftlogCommand {
       throw CommandFailure(max(status, .corrupt), "\(data.path): \(doubt)\(advice)")
     }
     // Damage takes precedence, because it may be the reason that the log is too short.
-    if let from = range.from, from > view.lastIndex + 1, !follow, status == .clean {
-      throw LogError(
-        .outOfRange, "\(data.path): cannot read from \(from); the log ends at \(view.lastIndex)")
-    }
+    if !follow, status == .clean { try range.require(end: view.lastIndex, of: data.path) }
     return status
   }
 
@@ -111,15 +108,6 @@ struct Read: RaftlogCommand {
   /// not reported, because they are not part of the log.
   private func shouldReport(_ finding: Finding, isLive: Bool) -> Bool {
     finding.severity >= .corrupt || (!isLive && finding.verdict != .leftover)
-  }
-
-  /// Throws if `--from` or `--to` refers to a trimmed entry.
-  private func validateRange(_ view: LogView) throws {
-    let first = view.firstIndex
-    guard let missing = [range.from, range.to].compactMap({ $0 }).first(where: { $0 < first })
-    else { return }
-    throw LogError(
-      .trimmed, "\(data.path): entry \(missing) was trimmed; the log begins at \(first)")
   }
 
   // MARK: Printing

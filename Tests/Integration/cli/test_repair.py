@@ -117,6 +117,12 @@ def test_corruption_in_the_middle_shows_the_cost_of_keeping_each_side(sample):
     assert has_line(plan_text(sample), "--keep before.* entr.*--keep after.* entr")
 
 
+def test_dump_fails_for_a_range_outside_the_log(sample):
+    raftlog("trim", "--data", sample, "--through", 5)
+    assert "trimmed" in walinspect("dump", sample, "--from", 5, status=Exit.NOT_FOUND).stderr
+    assert "ends at" in walinspect("dump", sample, "--from", 10**6, status=Exit.NOT_FOUND).stderr
+
+
 def test_missing_manifest_is_rebuilt_without_loss(sample):
     sample.remove_manifests()
     assert "--accept-stale" in apply(sample, "1-", status=Exit.CORRUPT).stderr

@@ -46,7 +46,7 @@ import Testing
     }
   }
 
-  @Test func repairRefusesAGapAfterTheSnapshot() async throws {
+  @Test(arguments: [true, false]) func repairRefusesAGapAfterTheSnapshot(isReadable: Bool) async throws {
     let disk = SharedDisk()
     let log = try SegmentedLog.open(disk, options: .tiny, seed: 1)
     let bank = try await Bank(TypedLog(log, codec: .json(Payment.self)))
@@ -60,13 +60,15 @@ import Testing
     for name in segments.dropLast() + names.filter({ $0.hasPrefix("MANIFEST") }) {
       try disk.remove(name)
     }
+    let snapshot = try #require(names.first { SnapshotName($0) != nil })
+    if !isReadable { disk.withDisk { $0.faults = [.unopenable(file: snapshot, errno: 13)] } }
     var random = SeededGenerator(seed: 1)
     let error = #expect(throws: LogError.self) {
       try RepairPlan.make(
         for: Diagnosis(.collect(disk, depth: .full)), in: disk, accepting: [], keep: .before,
         using: &random)
     }
-    #expect(error?.description.contains("after its snapshot") == true)
+    #expect(error?.description.contains(isReadable ? "after its snapshot" : snapshot) == true)
   }
 
   /// Records six payments, and cancels two of them. One writer also saves a snapshot.

@@ -38,6 +38,25 @@ import Testing
     #expect(try verdictsAfterZeroing(fixture, from: page) == [.corruptBatch])
   }
 
+  @Test(arguments: 0...1) func lostSlotCastsDoubtOnTheEndOfTheLog(slot: Int) throws {
+    let fixture = try makeLog()
+    try fixture.runUntilIdle(at: .milliseconds(100))
+    let disk = fixture.disk.afterPowerLoss()
+    #expect(try Diagnosis(.collect(disk)).doubts(in: disk) == [])
+    try disk.open(WatermarkRecord.fileName, .update).write(Bytes("x"), at: slot * Layout.page + 60)
+    #expect(try Diagnosis(.collect(disk)).doubts(in: disk).map(\.entries.isOpenEnded) == [true])
+  }
+
+  @Test func watermarkAloneShowsThatALogExisted() throws {
+    let fixture = try makeLog()
+    try fixture.runUntilIdle(at: .milliseconds(100))
+    let disk = fixture.disk.afterPowerLoss()
+    for file in try disk.list() where file.name != WatermarkRecord.fileName {
+      try disk.remove(file.name)
+    }
+    #expect(try Diagnosis(.collect(disk)).findings.map(\.verdict).contains(.manifestLost))
+  }
+
   @Test func zeroedSyncMarkerIsNotALoss() throws {
     let fixture = try makeLog()
     try fixture.runUntilIdle(at: .milliseconds(100))

@@ -91,11 +91,11 @@ extension Diagnosis {
       reason = "a loss record is pending; let the node catch up, or use another member"
     } else if evidence.isClusterMember, verdicts.contains(.voteLost) {
       reason = "the vote files, which record losses, are lost"
-    } else if verdicts.contains(.badWatermark), evidence.watermark.record == nil,
+    } else if verdicts.contains(.badWatermark),
       evidence.shutdown != .clean || verdicts.count > 1
     {
       // A clean close records the end of the log too, but the manifest could be an older copy.
-      reason = "the watermark file, which shows where the log ended, is lost"
+      reason = "the watermark file, which shows where the log ended, is damaged or lost"
     } else {
       return nil
     }

@@ -135,6 +135,7 @@ package struct DirectoryEvidence: Sendable {
       || unlistedFiles.contains { !$0.mayBeFirstSegment }
       || files.contains { $0.name == FileNames.reserve && $0.isRegular }
       || votes.contains { ($0.file?.generation ?? 0) > 0 || $0.failure != nil }
+      || watermark.record?.generation ?? 0 > 0
   }
 }
 

@@ -57,7 +57,17 @@ struct Dump: InspectCommand {
     let first = max(range.indices.lowerBound, inspection.firstIndex)
     let view = try inspection.view()
     let last = min(range.indices.upperBound, view.endsInDamage ? .max : view.lastIndex)
-    return doubts.report(isComplete: first > last || currentCount > last - first)
+    let isComplete = first > last || currentCount > last - first
+    if !isComplete, doubts.isEmpty {
+      Output.printDiagnostic(
+        "some requested entries are unreadable; run `walinspect explain \(options.path)`")
+    }
+    let status = doubts.report(isComplete: isComplete)
+    if status == .clean {
+      try range.require(start: inspection.firstIndex, of: options.path)
+      try range.require(end: view.lastIndex, of: options.path)
+    }
+    return status
   }
 
   /// Prints the archived entries. Reports damaged objects and gaps, and continues after them.

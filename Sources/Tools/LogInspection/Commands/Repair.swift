@@ -111,7 +111,7 @@ struct Repair: InspectCommand {
 
   private static func lock(_ directory: any StorageDirectory) throws -> any DirectoryLock {
     do {
-      return try directory.lock()
+      return try POSIXDirectory(path: directory.path).lockOutWriters()
     } catch {
       guard error.isLocked else { throw error }
       throw CommandFailure(
