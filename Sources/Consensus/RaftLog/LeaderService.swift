@@ -4,8 +4,8 @@ public import ServiceLifecycle
 ///
 /// The closure starts once in each term in which the node leads, after the node has applied all
 /// entries of earlier terms. It is cancelled when the node steps down, and must finish before it
-/// starts again. If it throws `notLeader`, `unknownOutcome` or `unknownOutput` and the node is
-/// still the leader, it is restarted.
+/// starts again. If it throws `notLeader`, `unknownOutcome`, `unknownOutput` or `inactiveVersion` and
+/// the node is still the leader, it is restarted.
 ///
 /// A deposed leader learns of that late, so the closure can briefly run on two nodes. Pass the term
 /// to other systems as a fencing token.
@@ -44,7 +44,7 @@ public struct LeaderService: Service {
     try? await node.preparedRuntime.waitForRetry()
     guard publisher.current == state, !Task.isCancelled else { return .waitForChange }
     switch (error as? ReplicatedLogError)?.code {
-    case .notLeader?, .unknownOutcome?, .unknownOutput?: return .restart
+    case .notLeader?, .unknownOutcome?, .unknownOutput?, .inactiveVersion?: return .restart
     default: throw error
     }
   }

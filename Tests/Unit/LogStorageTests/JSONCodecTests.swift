@@ -33,7 +33,7 @@ import Testing
     #expect(try codec.decode(Bytes(encoder.encode(value))) == value, sourceLocation: sourceLocation)
   }
 
-  @Test func presentValuesThatAreStoredAsNullSurvive() throws {
+  @Test func presentValuesThatAreStoredAsNullAreRefused() throws {
     struct Null: Codable, Equatable {
       init() {}
       init(from decoder: any Decoder) {}
@@ -44,10 +44,17 @@ import Testing
       var name: String??
       var sizes: [Int: Data?]? = [1: Data([1]), 2: nil]
     }
-    let patches = [Patch(name: .some(nil)), Patch(name: nil), Patch(value: Null(), name: "a")]
-    try expectRoundTrip(patches)
-    let tolerant = LogCodec.json([Patch].self, ignoringUnknownFields: true)
-    #expect(try tolerant.decode(tolerant.encode(patches)) == patches)
+    func message<Value: Codable & SendableMetatype>(_ value: Value) -> String {
+      "\(Result { try LogCodec.json(Value.self).encode(value) })"
+    }
+    #expect(message([Patch(name: .some(nil))]).contains("`name`"))
+    #expect(message(["a": Patch(value: Null())]).contains("`a.value`"))
+    #expect(message([Null(), nil]).contains("the value"))
+    let nested: String?? = .some(nil)
+    #expect(message(nested).contains("the value"))
+    try expectRoundTrip([Patch(name: nil), Patch(name: "null"), nil])
+    try expectRoundTrip([Null()])
+    try expectRoundTrip([[Int128.max, nil], nil, [nil]])
   }
 
   @Test func nullStaysNilForALenientType() throws {

@@ -19,6 +19,8 @@ struct JSONCoder<Value: Codable>: Sendable {
       throw EncodingError.invalidValue(
         Decimal.nan, .init(codingPath: [], debugDescription: message))
     }
+    // The word is the start of `null`.
+    if text.contains(word: 0x6E_756C) { try NullCheck.run(on: value) }
     return text
   }
 
@@ -36,19 +38,16 @@ struct JSONCoder<Value: Codable>: Sendable {
         key, .init(codingPath: context.codingPath, debugDescription: message))
     } catch DecodingError.typeMismatch(let type, let context) {
       // `JSONDecoder` reports an unknown enum case like this, without its name.
-      try JSONOutline.check(Value.self, text: text, written: nil)
+      try JSONOutline.check(Value.self, text: text, written: text)
       throw DecodingError.typeMismatch(type, context)
     }
-    // The word is the start of ":null".
-    if ignoringUnknownFields, !text.contains(word: 0x3A_6E75) { return value }
+    if ignoringUnknownFields { return value }
     // A value that reproduces its text, in any order, has lost nothing and needs no slow check.
     let written = try encoder.encode(value)
-    guard written != text, written.unorderedHash != text.unorderedHash,
-      let corrected = try JSONOutline.check(
-        Value.self, text: text, written: ignoringUnknownFields ? nil : written)
-    else { return value }
-    // An encoder that writes `null` for `nil` has lost nothing.
-    return try encoder.encode(corrected).count > written.count ? corrected : value
+    if written != text, written.unorderedHash != text.unorderedHash {
+      try JSONOutline.check(Value.self, text: text, written: written)
+    }
+    return value
   }
 }
 

@@ -1,5 +1,3 @@
-import Synchronization
-
 #if canImport(FoundationEssentials)
   import FoundationEssentials
 #else
@@ -7,7 +5,7 @@ import Synchronization
 #endif
 
 /// The fields and elements of a JSON value, with a record of those that a type has read.
-final class JSONOutline: Decodable {
+final class JSONOutline {
   /// The name of a field or the position of an element.
   struct Key: CodingKey, Hashable {
     let stringValue: String
@@ -25,20 +23,26 @@ final class JSONOutline: Decodable {
   var isRead = false
   /// Whether `allKeys` had to omit this field, which is how an enum overlooks an unknown case.
   var isOmitted = false
-  /// Whether this `null` was decoded as a present value of an optional property.
-  var isNullValue = false
+  /// A hash of the path, without the positions of elements.
+  private let pathHash: Int
 
-  init(from decoder: any Decoder) throws {
-    if let object = try? decoder.container(keyedBy: Key.self) {
-      for key in object.allKeys { children[key] = try object.decode(Self.self, forKey: key) }
-    } else if var array = try? decoder.unkeyedContainer() {
-      while !array.isAtEnd { children[Key(intValue: children.count)] = try array.decode(Self.self) }
-    } else {
-      valueHash =
-        (try? String(from: decoder).hashValue) ?? (try? Bool(from: decoder).hashValue)
-        ?? (try? Int128(from: decoder).hashValue) ?? (try? Double(from: decoder).hashValue) ?? 1
+  /// Parses the value at the start of a text that `JSONDecoder` has accepted. That decoder is far
+  /// slower for a value of unknown type, and drops a repeated field silently.
+  private init(_ text: inout ArraySlice<UInt8>, pathHash: Int = 0) throws {
+    self.pathHash = pathHash
+    let token = try text.popToken()
+    let isObject = token.first == UInt8(ascii: "{")
+    guard isObject || token.first == UInt8(ascii: "[") else {
+      valueHash = token.first == UInt8(ascii: "\"") ? try token.string.hashValue : token.hashValue
+      return
     }
-    for (key, child) in children { valueHash &+= [key.name.hashValue, child.valueHash].hashValue }
+    while !text.popClosingBracket() {
+      let key =
+        isObject ? Key(stringValue: try text.popToken().string) : Key(intValue: children.count)
+      let child = try JSONOutline(&text, pathHash: (pathHash &* 31 &+ key.name.hashValue).hashValue)
+      guard children.updateValue(child, forKey: key) == nil else { throw invalidField }
+      valueHash &+= (child.valueHash &* 31 &+ key.name.hashValue).hashValue
+    }
   }
 
   /// Throws an error that names the field if decoding fails at an unknown enum case, or if the text
@@ -47,27 +51,20 @@ final class JSONOutline: Decodable {
   /// - Parameters:
   ///   - type: The type to decode.
   ///   - text: The stored JSON.
-  ///   - written: The decoded value, encoded again, or `nil` to skip the search for unread fields.
-  ///     A type can write a field that it never reads, such as a `let` with an initial value.
-  ///     That loses nothing only if it writes the stored value.
-  /// - Returns: The value if it has a present optional that is stored as `null`,
-  ///   which `JSONDecoder` loses.
-  @discardableResult
-  static func check<Value: Decodable>(_ type: Value.Type, text: Data, written: Data?) throws
-    -> Value?
-  {
+  ///   - written: The value as `JSONDecoder` decodes it, encoded again. A type can write a field that
+  ///     it never reads, such as a `let` with an initial value. That loses nothing only if it writes
+  ///     the stored value.
+  static func check(_ type: (some Decodable).Type, text: Data, written: Data) throws {
     let outline = try parse(text)
     let root = try JSONDecoder().decode(Root.self, from: text).decoder
-    var corrected: Value?
     do {
-      let value = try TrackingDecoder(base: root, outline: outline).decode(type)
-      if outline.hasNullValue { corrected = value }
+      _ = try TrackingDecoder(base: root, outline: outline).decode(type)
     } catch DecodingError.typeMismatch where !outline.paths(where: \.isOmitted).isEmpty {
       try reject(outline.paths(where: \.isOmitted))
     }
     let unread = outline.paths { !$0.isRead }
-    guard !unread.isEmpty, let written else { return corrected }
-    var known: Set<[String]> = []
+    guard !unread.isEmpty else { return }
+    var known: Set<[Int]> = []
     try parse(written).visit { path, value in
       known.insert(value.identity(at: path))
       return true
@@ -76,14 +73,7 @@ final class JSONOutline: Decodable {
       !known.contains(path.reduce(outline) { $0.children[$1]! }.identity(at: path))
     }
     try reject(lost)
-    return corrected
   }
-
-  static func text(of value: some Encodable) -> String? {
-    try? String(decoding: JSONEncoder().encode(value), as: UTF8.self)
-  }
-
-  private var hasNullValue: Bool { isNullValue || children.values.contains(where: \.hasNullValue) }
 
   /// Gives access to the decoder of a whole text, which stays valid after `decode` returns.
   private struct Root: Decodable {
@@ -93,32 +83,23 @@ final class JSONOutline: Decodable {
   }
 
   private static func parse(_ text: Data) throws -> JSONOutline {
-    // `JSONDecoder` drops a repeated field silently, but shows it to the key strategy.
-    let storedCount = Atomic(0)
-    let decoder = JSONDecoder()
-    decoder.keyDecodingStrategy = .custom { path in
-      storedCount.add(1, ordering: .relaxed)
-      return path[path.count - 1]
-    }
-    let outline = try decoder.decode(Self.self, from: text)
-    guard outline.fieldCount == storedCount.load(ordering: .relaxed) else {
-      let message = "an object has an invalid or repeated field name"
-      throw DecodingError.dataCorrupted(.init(codingPath: [], debugDescription: message))
-    }
-    return outline
-  }
-
-  /// The number of fields at any depth.
-  private var fieldCount: Int {
-    children.reduce(0) { $0 + ($1.key.intValue == nil ? 1 : 0) + $1.value.fieldCount }
+    var rest = Array(text)[...]
+    // `JSONDecoder` also accepts a byte order mark, UTF-16 and UTF-32.
+    guard rest.first ?? 0 < 0x80, !rest.contains(0) else { throw invalidField }
+    return try JSONOutline(&rest)
   }
 
   /// Calls `body` for each nested value. It returns whether to visit the contents of that value.
-  private func visit(at path: [Key] = [], _ body: ([Key], JSONOutline) -> Bool) {
-    for (key, child) in children {
-      let path = path + [key]
-      if body(path, child) { child.visit(at: path, body) }
+  private func visit(_ body: ([Key], JSONOutline) -> Bool) {
+    var path: [Key] = []
+    func descend(into parent: JSONOutline) {
+      for (key, child) in parent.children {
+        path.append(key)
+        if body(path, child) { descend(into: child) }
+        path.removeLast()
+      }
     }
+    descend(into: self)
   }
 
   /// Returns the paths of the outermost values that satisfy a condition.
@@ -132,8 +113,8 @@ final class JSONOutline: Decodable {
   }
 
   /// Identifies this value by its hash and its path, without the positions of enclosing elements.
-  private func identity(at path: [Key]) -> [String] {
-    path.dropLast().map(\.name) + path.suffix(1).map(\.stringValue) + ["\(valueHash)"]
+  private func identity(at path: [Key]) -> [Int] {
+    [pathHash, path.last?.intValue ?? 0, valueHash]
   }
 
   /// Throws if there is an unknown field. Every process names the same one.
@@ -145,6 +126,55 @@ final class JSONOutline: Decodable {
       + "removed, decode and discard it in init(from:)"
     throw DecodingError.dataCorrupted(.init(codingPath: path, debugDescription: message))
   }
+}
+
+private let invalidField = DecodingError.dataCorrupted(
+  .init(
+    codingPath: [],
+    debugDescription:
+      "the text is not plain UTF-8, or an object has an invalid or repeated field name"))
+
+extension ArraySlice<UInt8> {
+  fileprivate mutating func popClosingBracket() -> Bool {
+    self = drop(while: \.isSeparator)
+    return first?.isClosingBracket == true && popFirst() != nil
+  }
+
+  /// Removes an opening bracket, a string, a number or a word.
+  fileprivate mutating func popToken() throws -> Self {
+    let start = drop(while: \.isSeparator)
+    self = start
+    switch popFirst().map({ Unicode.Scalar($0) }) {
+    case nil: throw invalidField
+    case "[", "{": break
+    case "\"":
+      while let byte = popFirst(), byte != UInt8(ascii: "\"") {
+        if byte == UInt8(ascii: "\\") { _ = popFirst() }
+      }
+    default: self = drop { !$0.isSeparator && !$0.isClosingBracket }
+    }
+    return start.dropLast(count)
+  }
+
+  fileprivate var string: String {
+    get throws {
+      if first == UInt8(ascii: "\""), !contains(UInt8(ascii: "\\")),
+        let text = String(validating: dropFirst().dropLast(), as: UTF8.self)
+      {
+        return text
+      }
+      do { return try JSONDecoder().decode(String.self, from: Data(self)) } catch {
+        throw invalidField
+      }
+    }
+  }
+}
+
+extension UInt8 {
+  fileprivate var isSeparator: Bool {
+    self <= 0x20 || self == UInt8(ascii: ",") || self == UInt8(ascii: ":")
+  }
+  fileprivate var isClosingBracket: Bool { self == UInt8(ascii: "]") || self == UInt8(ascii: "}") }
 }
 
 extension [any CodingKey] {

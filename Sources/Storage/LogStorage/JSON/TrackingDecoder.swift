@@ -51,18 +51,6 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
       try field(key).decode(type)
     }
 
-    /// The standard implementation loses a value that is stored as `null`, such as `.some(nil)`.
-    func decodeIfPresent<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value? {
-      guard contains(key) else { return nil }
-      guard try decodeNil(forKey: key) else { return .some(try decode(type, forKey: key)) }
-      // A lenient type also decodes from `null`, but as a value that was never stored.
-      guard case .success(let value) = Result(catching: { try decode(type, forKey: key) }),
-        let list = [value] as? any Encodable, JSONOutline.text(of: list) == "[null]"
-      else { return nil }
-      read(key.stringValue)?.isNullValue = true
-      return .some(value)
-    }
-
     // The protocol's default implementations for these two types always throw.
     func decode(_ type: Int128.Type, forKey key: Key) throws -> Int128 {
       try .init(from: field(key))
