@@ -57,6 +57,20 @@ import Testing
     #expect(try Diagnosis(.collect(disk)).findings.map(\.verdict).contains(.manifestLost))
   }
 
+  @Test func truncationAcrossSegmentsIsRecordedOutsideTheManifest() throws {
+    let fixture = try makeLog()
+    while fixture.engine.manifest.segments.count < 2 {
+      _ = try fixture.append("entry")
+      try fixture.runUntilIdle()
+    }
+    try fixture.runUntilIdle(at: .seconds(1))
+    let edit = fixture.engine.manifestEdit
+    _ = try fixture.engine.truncate(after: 1)
+    _ = try fixture.engine.close()
+    try fixture.runUntilIdle(at: .seconds(1))
+    #expect(try #require(try durableRecord(fixture)).manifestEdit > edit)
+  }
+
   @Test func zeroedSyncMarkerIsNotALoss() throws {
     let fixture = try makeLog()
     try fixture.runUntilIdle(at: .milliseconds(100))

@@ -90,18 +90,26 @@ struct RepairPlanner {
       return .init(first: start, last: start - 1, losses: Loss.merged(kept.losses + [rest]))
     }
     let kept = select(keep)
-    if let snapshot, isMember, firstNeeded < kept.first, firstNeeded <= snapshot.position.index {
+    if isMember, firstNeeded < kept.first {
       // A leader never sends the entries before the start of a follower's log.
       throw LogError(
         .corrupt,
         "\(evidence.path) was not modified: the repair would drop entry \(firstNeeded), which the "
-          + "state retains; start the node so that it repairs itself, or run `raftlog recover-quorum`"
+          + "node needs; start the node so that it repairs itself, or run `raftlog recover-quorum`"
       )
     }
     // Include the ambiguous tail that the next recovery will discard. If the manifest is being
     // rebuilt, the chain's losses already include that tail.
     let tail = chain.links.last.map { diagnosis.ambiguousLosses(in: $0.fileName) } ?? []
-    let tailLosses = rebuildsManifest ? [] : tail
+    var tailLosses = rebuildsManifest ? [] : tail
+    // Without a manifest, only the watermark may show that the last segments are missing.
+    if rebuildsManifest, let record = evidence.watermark.record,
+      let last = chain.links.last?.extent.last,
+      record.last.index > last,
+      !(chain.links + chain.excluded).contains(where: { $0.header.uid == record.segment })
+    {
+      tailLosses = [Loss(first: last + 1)]
+    }
     losses = Loss.merged(kept.losses + tailLosses)
     let choices = RepairPlan.Keep.allCases.map { side in
       RepairPlan.Choice(keep: side, losses: Loss.merged(select(side).losses + tailLosses))

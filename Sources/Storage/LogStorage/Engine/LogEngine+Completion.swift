@@ -5,6 +5,11 @@ import LogRecovery
 // Handles the results of writer jobs. Durable state advances only after a successful sync.
 extension LogEngine {
   mutating func didFinish(_ work: WriterWork, now: Duration) {
+    // No frame may follow an edit that removes segments. The watermark then shows if the edit is lost.
+    switch work {
+    case .truncateSegments, .reset, .compact: watermarkWriter.schedule(now)
+    default: break
+    }
     switch work {
     case .frame(let write, let tickets, let index, let syncs):
       appender.commit(write)

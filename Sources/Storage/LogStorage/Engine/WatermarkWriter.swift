@@ -46,7 +46,7 @@ struct WatermarkWriter: ~Copyable {
     (deadline, isDue) = (nil, true)
   }
 
-  private mutating func schedule(_ now: Duration) {
+  mutating func schedule(_ now: Duration) {
     if deadline == nil, !isDue { deadline = now + interval }
   }
 

@@ -39,6 +39,12 @@ struct Diff: ParsableCommand {
     if let common { try compare(&left, &right, common, &diff) }
     if diff.differences == 0 { try logs.forEach { try requireCurrent(common, in: $0) } }
     try diff.finish(left, right, common)
+    try report.flush()
+    for log in logs where diff.differences > 0 {
+      for doubt in try log.doubts(about: common ?? 1...LogIndex.max) {
+        Output.printDiagnostic("note: \(log.path): \(doubt)")
+      }
+    }
     return diff.differences == 0 ? .clean : .differs
   }
 
