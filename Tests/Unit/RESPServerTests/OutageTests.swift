@@ -80,6 +80,16 @@ import Testing
     #expect(try client.replies() == ["-CLUSTERDOWN", "+PONG", "-CLUSTERDOWN"] && !client.isActive)
   }
 
+  @Test func nodeWhoseReadsHangConsumesNoRecords() throws {
+    let service = serve(follower)
+    _ = try connect(to: service, sending: "XADD s 1 f v", "XGROUP CREATE s g 0")
+    cluster.host(of: follower).stall(.reader, until: .max / 2)
+    cluster.advance(by: .seconds(10))
+    let client = try connect(to: service, sending: "XREADGROUP GROUP g c STREAMS s >")
+    #expect(try client.replies() == ["-CLUSTERDOWN"] && !client.isActive)
+    #expect(try connect(to: serve(leader), sending: "XPENDING s g - + 1").replies() == ["*0"])
+  }
+
   @Test func connectionStaysIfTheOutageEndsWhileItsCommandWaits() throws {
     let service = serve(follower)
     cluster.isolate(follower)

@@ -56,7 +56,8 @@ extension Keyspace {
         ids.ascending(from: filter.first).lazy.map { (key: $0.key, value: group.pending[$0.key]!) })
     }
     var examined = 0
-    let visited = candidates.lazy.prefix(budget.elementsMax(perStep: 1))
+    // A prefix of a lazy sequence is not lazy itself.
+    let visited = candidates.prefix(budget.elementsMax(perStep: 1)).lazy
     let selected = visited.prefix { $0.key <= filter.last }.filter { _, delivery in
       examined += 1
       return filter.idleMin == 0 || now - delivery.time >= filter.idleMin

@@ -55,6 +55,9 @@ struct RequestBatch {
     }
   }
 
+  /// Returns whether one of the requests writes, without parsing a transaction again.
+  func isWrite(_ request: Request) -> Bool { requests.count == 1 ? isWrite : request.isWrite }
+
   /// Whether applying the batch can take tens of milliseconds, even if it changes nothing.
   var isSlow: Bool {
     argumentCount > 8192 || transactionDemand?.hasScan == true

@@ -128,7 +128,7 @@ final class ClientOperation: @unchecked Sendable {
   // MARK: Execution
 
   func start() {
-    if client.eviction != nil, failIfEvicted() { return }
+    if client.eviction != nil || service.isDiskStalled, failIfEvicted() { return }
     switch work {
     case .admit(let batch): proceed(with: batch, service.admission.decide(batch))
     case .write(let entry, _):
@@ -158,13 +158,16 @@ final class ClientOperation: @unchecked Sendable {
     }
   }
 
-  /// Fails the operation if the outage has already outlasted `leaderTimeout`. Otherwise each batch
-  /// of a pipeline would wait again before the connection could close.
+  /// Fails the operation if the disk hangs, or if the outage has already outlasted `leaderTimeout`.
+  /// Otherwise each batch of a pipeline would wait again before the connection could close.
   private func failIfEvicted() -> Bool {
     // The transaction has been applied, so the error would be false.
     if case .evaluateReplies = work { return false }
-    guard let outage = client.eviction,
-      service.host.now >= outage.cutoff + service.options.leaderTimeout
+    // A command could still commit, but its reply might never get the records that it consumed.
+    let stall = service.isDiskStalled && !ticket.readsLocally ? service.log.runtime.outage : nil
+    if let stall { client.evict(in: stall) }
+    guard let outage = stall ?? client.eviction,
+      stall != nil || service.host.now >= outage.cutoff + service.options.leaderTimeout
     else { return false }
     releaseAdmission()
     fail(with: outage.error.reply)
@@ -197,7 +200,7 @@ final class ClientOperation: @unchecked Sendable {
         case .success(let machine):
           let isFull = wasFull || machine.keyspace.usedBytes > limit
           let requests = batch.requests.prefix { request in
-            !request.isWrite || batch.demand(of: request).growth >= growth
+            !batch.isWrite(request) || batch.demand(of: request).growth >= growth
           }
           let output = isFull ? reject(Array(requests), of: batch, machine) : nil
           finishAttempt(with: .checked(machine.usage, output))

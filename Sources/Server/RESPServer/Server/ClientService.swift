@@ -1,6 +1,7 @@
 import LogFormat
 package import Logging
 package import NIOCore
+import Synchronization
 import RESPCodec
 import RESPKeyspace
 import Raft
@@ -26,6 +27,9 @@ package final class ClientService: Sendable {
   let slowReads: SlowReadQueue
   let keyspaceServices: KeyspaceServices
   let encoder = ReplyEncoder()
+  /// Whether the last check found an outage because of the disk.
+  var isDiskStalled: Bool { foundDiskStall.load(ordering: .relaxed) }
+  private let foundDiskStall = Atomic(false)
   private let startedAt: Duration
   /// Identifies this run of the server, so that monitoring tools can detect a restart.
   private let runID = String((0..<40).map { _ in "0123456789abcdef".randomElement()! })
@@ -74,7 +78,9 @@ package final class ClientService: Sendable {
   private func watchForOutage() {
     guard log.outcome == nil else { return }
     host.execute(at: host.now + .milliseconds(250)) { [self] in
-      guard let outage = log.runtime.outage else { return watchForOutage() }
+      let outage = log.runtime.outage
+      foundDiskStall.store(outage?.readiness.reason == .diskStalled, ordering: .relaxed)
+      guard let outage else { return watchForOutage() }
       clients.visit(clients.ids, { $0.handle(outage) }, then: watchForOutage)
     }
   }

@@ -91,7 +91,7 @@ final class WriteAdmission: @unchecked Sendable {
           batch.requests.count == 1 ? batch.growthBytesMax : RequestBatch([request]).growthBytesMax
       }
       count += 1
-      hasWrite = hasWrite || request.isWrite
+      hasWrite = hasWrite || batch.isWrite(request)
     }
     reservedBytes += growth
     return .propose(count: count, reservedBytes: growth)
