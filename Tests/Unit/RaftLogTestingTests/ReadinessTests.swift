@@ -170,6 +170,31 @@ import Testing
     #expect(try cluster.leader() == recovered)
   }
 
+  @Test func leaderThatCannotReadWhatItsFollowersLackStepsDown() async throws {
+    let cluster = try TestCluster(nodes: 3) {
+      var configuration = $0
+      configuration.options.raft.tailBytesMax = 4096
+      return ReplicatedLog(configuration: configuration)
+    }
+    let leader = try cluster.leader()
+    let (lagging, current) = (leader % 3 + 1, (leader + 1) % 3 + 1)
+    cluster.stall(.reader, of: leader, for: .seconds(60))
+    // Both followers miss the entries, which the leader then evicts from memory.
+    cluster.isolate(leader)
+    for _ in 0..<8 {
+      cluster.start { try await cluster[leader].append([UInt8](repeating: 1, count: 600_000)) }
+    }
+    try await cluster.run { _ = await cluster[leader].readiness() }
+    cluster.advance(by: .milliseconds(40))
+    cluster.heal()
+    cluster.advance(by: .seconds(4))
+    let status = try #require(try await cluster.run { try await cluster[leader].status() })
+    try #require(status.role == .leader && status.commit < status.last.index)
+    cluster.advance(by: .seconds(8))
+    #expect([lagging, current].contains(try cluster.leader()))
+    try await cluster.run { try await cluster[current].append(Bytes("b")) }
+  }
+
   @Test func leaderWhoseFollowersCannotSyncIsNotReady() async throws {
     let cluster = try makeCluster()
     let leader = try cluster.leader()

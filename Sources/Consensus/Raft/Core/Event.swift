@@ -60,6 +60,9 @@ public enum Event: Sendable {
   /// This node's storage was rolled back, so it may have lost entries that it acknowledged. The
   /// node becomes a follower and saves a loss record.
   case rolledBack
+  /// The driver's reads of the log hang, so followers may never catch up. A leader steps down, and
+  /// leaves the next election to the others.
+  case readsStalled
   /// A local snapshot is corrupt, so compaction must not rely on it.
   case snapshotCorrupt(UID)
   /// An `Effect.installSnapshot` completed. The snapshot is durable, the log starts after its

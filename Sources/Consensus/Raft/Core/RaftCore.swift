@@ -142,6 +142,11 @@ public struct RaftCore: ~Copyable {
     case .initialConfigurationRestored(let configuration):
       server.restoreInitialConfiguration(configuration)
     case .rolledBack: handleRollback()
+    case .readsStalled:
+      guard withLeader({ _, _ in .readsStalled }) else { break }
+      // With the longest log, this node would often win again.
+      let deadline = server.now + server.electionTimeout * 10
+      role.transition(.follower(Follower(campaignAt: deadline, &server)), &server)
     case .snapshotCorrupt(let uid): server.corruptSnapshot = uid
     case .snapshotInstalled(let uid): snapshotInstalled(uid)
     case .segmentVerified(let uid, let entries): segmentVerified(uid, entries)

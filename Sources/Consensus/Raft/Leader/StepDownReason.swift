@@ -18,11 +18,13 @@ public enum StepDownReason: Hashable, Sendable {
   case uncommittedEntryCorrupt(LogIndex)
   /// The leader learned that its storage was rolled back.
   case rolledBack
+  /// The leader cannot read its log, and could not transfer leadership.
+  case readsStalled
 
   /// The node that should receive TimeoutNow, if any.
   var successor: NodeID? {
     switch self {
-    case .quorumLost, .uncommittedEntryCorrupt, .rolledBack: nil
+    case .quorumLost, .uncommittedEntryCorrupt, .rolledBack, .readsStalled: nil
     case .removed(let successor): successor
     case .entryLost(let successor), .diskStalled(let successor), .diskFull(let successor):
       successor
@@ -40,6 +42,7 @@ extension StepDownReason: CustomStringConvertible {
       "entry \(index) is corrupt and was never committed, so the log was truncated before it"
     case .diskFull: "the disk is full, and other voters have space"
     case .rolledBack: "the data directory was rolled back"
+    case .readsStalled: "a read of the log stalled"
     case .removed: "this node is no longer a voter"
     case .entryLost: "a committed entry was lost before it was applied"
     }

@@ -177,6 +177,7 @@ package struct Node: ~Copyable {
       perform(repairer.segmentScrubbed(uid, result, &state))
     case .filesScrubbed(let result): perform(repairer.filesScrubbed(result, &state))
     case .scrub: repairer.scrubAll(state)
+    case .readsStalled: step(.readsStalled)
     case .distrustReplay: compact(on: .distrustReplay)
     case .capacityMeasured(let bytes):
       space.capacity = bytes

@@ -35,6 +35,8 @@ package enum NodeEvent: Sendable {
   case scrub
   /// Compacts the first entry if a snapshot covers it, so that an empty node must install a snapshot.
   case distrustReplay
+  /// See `Event.readsStalled`.
+  case readsStalled
   /// The periodic result of `StorageDirectory.measureCapacity`. Without it, the node notices a full
   /// disk only when a write fails.
   case capacityMeasured(Int)

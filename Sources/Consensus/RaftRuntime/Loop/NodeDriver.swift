@@ -203,7 +203,21 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       // A transfer that fails delays the followers' writes, so pause between the attempts.
       nextHandOver = host.now + member.node.operationTimeout * 10
       triedSuccessors = []
+      resignations.append { [self] in stepDownIfReplaceable(member) }
       handOver()
+    }
+  }
+
+  /// A transfer fails if the followers lack entries that this node cannot read. They can still elect
+  /// one of themselves.
+  private func stepDownIfReplaceable(_ member: OpenMember) {
+    let status = member.node.status
+    let others = status.peers.filter(\.isResponsive).map(\.id)
+    let quorum = status.configuration.configuration.quorum
+    if monitor.isReaderStalled, !others.allSatisfy(peers.declinesLeadership),
+      quorum.voteResult({ others.contains($0) }) == .won
+    {
+      step(.readsStalled)
     }
   }
 

@@ -41,6 +41,7 @@ extension NodeEvent {
     case .segmentVerified: "segmentVerified"
     case .filesScrubbed: "filesScrubbed"
     case .scrub: "scrub"
+    case .readsStalled: "readsStalled"
     case .distrustReplay: "distrustReplay"
     case .capacityMeasured: "capacityMeasured"
     case .applied: "applied"
