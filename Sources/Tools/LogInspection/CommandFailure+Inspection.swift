@@ -24,7 +24,7 @@ extension ExitStatus {
     switch code {
     case .lost: self = .lost
     case .unsupported, .foreign: self = .refused
-    case .noLog, .notALogDirectory, .trimmed: self = .noLog
+    case .noLog, .notALogDirectory, .trimmed, .outOfRange: self = .noLog
     case .storage: self = .ioError
     default: self = .corrupt
     }

@@ -217,9 +217,13 @@ struct RecoveryPlanner {
   /// The loss record for the entries that a cluster member is about to discard, if any.
   private var newLoss: LossRecord? {
     if let member { return member.loss }
-    guard isMember, diagnosis.findings.contains(where: { $0.verdict == .ambiguousTail }) else {
-      return nil
-    }
+    // An offline repair rewrites an erased header, which may be the only sign of erased frames.
+    let active = evidence.segments.last
+    let isErased =
+      evidence.manifest?.state.isClosed == false && active?.isHeaderErased == true
+      && active?.retainedScan?.end.ordinal == 0
+    guard isMember, isErased || diagnosis.findings.contains(where: { $0.verdict == .ambiguousTail })
+    else { return nil }
     return evidence.vote.map { LossRecord(term: $0.state.term, upperBound: nil) }
   }
 
