@@ -46,7 +46,9 @@ import Testing
     }
   }
 
-  @Test(arguments: [true, false]) func repairRefusesAGapAfterTheSnapshot(isReadable: Bool) async throws {
+  @Test(arguments: [true, false]) func repairRefusesAGapAfterTheSnapshot(isReadable: Bool)
+    async throws
+  {
     let disk = SharedDisk()
     let log = try SegmentedLog.open(disk, options: .tiny, seed: 1)
     let bank = try await Bank(TypedLog(log, codec: .json(Payment.self)))
