@@ -36,7 +36,8 @@ def test_clusters_reach_every_coverage_point(seeds, scale):
 
 
 def test_runtime(seeds, scale):
-    simulate("runtime", seeds(scale(300, extended=5000)), "--require-coverage")
+    # Few seeds close a busy connection in an outage, and 300 consecutive ones can all miss that.
+    simulate("runtime", seeds(scale(900, extended=5000)), "--require-coverage")
 
 
 def test_runtime_is_reproducible_across_processes(seeds):
