@@ -150,6 +150,18 @@ import Testing
       using: &generator)
   }
 
+  /// Only the header of the torn write shows that the replacement was synced.
+  @Test func tornWriteDoesNotHideALostReplacementBeforeIt() throws {
+    var (log, frame) = try makeLog {
+      try $0.appendBatch([.filler(90, 1), .filler(90, 2)], durable: 3, truncateAfter: 16)
+    }
+    let torn = try log.segment.appendEntry(3000, durable: 4)
+    try log.segment.zeroSector(2, of: torn)
+    try log.segment.zeroSector(0, of: frame)
+    #expect(try !log.diagnose(.full).doubts(in: log.disk).affecting(17...18).isEmpty)
+    #expect(try !planRepair(log, accepting: [Loss(first: 19)]).isAccepted)
+  }
+
   /// No index is missing, so only the checksum chain shows that entries 17-18 may be old versions.
   @Test func repairAcrossLostReplacementNeedsConfirmation() throws {
     var (log, frame) = try makeLog {

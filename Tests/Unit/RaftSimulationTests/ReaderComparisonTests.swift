@@ -96,6 +96,14 @@ private struct ReplacedLog {
       flip("\(name) header", at: offset + 20)
       add("\(name) zeroed", offset..<offset + Layout.sector) { _ in 0 }
       add("\(name) and the rest erased", offset..<bytes.count) { _ in 0 }
+      if frame.ordinal > 1 {
+        let earlier = bytes[offset - Layout.page..<offset].array
+        faults.append(
+          Fault(name: "\(segment), \(name) overwritten by its predecessor") { image in
+            guard let i = image.files.firstIndex(where: { $0.name == file }) else { return }
+            image.files[i].content.replaceSubrange(offset..<offset + Layout.page, with: earlier)
+          })
+      }
       guard frame.kind == .batch else { continue }
       add("\(name) header zeroed", offset..<body) { _ in 0 }
       flip("\(name) batch header", at: body + 24)
@@ -274,6 +282,14 @@ private struct ReplacedLog {
     let image = DiskImage(files: log.image.files + [(name, [1])])
     let successes = try ReaderOracle(image.state, truth: log.entries).successes
     #expect(successes.allSatisfy { !["read", "salvage", "dump", "recover-quorum"].contains($0) })
+  }
+
+  @Test(arguments: ["segment 2, frame 1 payload flipped", "segment 2 removed"])
+  func damageDoesNotHideThatASnapshotSupersedesTheLog(fault: String) throws {
+    let disk = SimulatedDisk(try ReplacedLog(isMember: true).damaged(fault))
+    try disk.open("snapshot-30-7", .create).write(Bytes("state"), at: 0)
+    let doubts = try Diagnosis(DirectoryEvidence.collect(disk)).doubts(in: disk)
+    #expect(doubts.contains { $0.entries == Loss(first: 1) })
   }
 
   /// The lost frame replaced entries by as many others, so no index is missing.

@@ -1,3 +1,4 @@
+import LogBuffers
 import LogFormat
 import LogIO
 
@@ -25,12 +26,13 @@ struct DeliveryHistory {
   private struct Fingerprint: Equatable {
     let term: Term
     let kind: EntryKind
-    let checksum: UInt32
+    /// The checksum would not do, because it is the same for all records that end with their own.
+    let payloadHash: Int
 
     init(_ entry: Entry) {
       term = entry.term
       kind = entry.kind
-      checksum = entry.checksum
+      payloadHash = entry.payload.hashValue
     }
   }
 

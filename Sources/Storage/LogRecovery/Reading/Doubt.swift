@@ -65,17 +65,21 @@ extension Diagnosis {
   private var doubtAboutSnapshot: Doubt? {
     guard evidence.isClusterMember, let state = evidence.manifest?.state,
       let snapshot = evidence.files.compactMap({ SnapshotName($0.name) }).max(),
-      let active = evidence.segments.last, let scan = active.scan
+      let active = evidence.segments.last
     else { return nil }
-    let index = min(snapshot.index, scan.end.index)
-    // The valid prefix of a damaged segment may be an earlier state, which has its own doubts.
-    let isKnown =
-      index < active.record.previousIndex
-      || !blockingFindings.contains { $0.file == active.record.fileName }
-    let runs = state.segments.compactMap(\.end).flatMap(\.termRuns) + scan.termRuns
-    guard isKnown, index >= state.firstIndex,
+    let index = min(snapshot.index, active.scan?.end.index ?? active.record.previousIndex)
+    let runs = state.segments.compactMap(\.end).flatMap(\.termRuns) + (active.scan?.termRuns ?? [])
+    guard index >= state.firstIndex,
       runs.last(where: { $0.firstIndex <= index })?.term != snapshot.term
     else { return nil }
+    // Damage may hide that entry, but the watermark can still show that the log had it.
+    if index >= active.record.previousIndex,
+      blockingFindings.contains(where: { $0.file == active.record.fileName }),
+      let synced = evidence.watermark.record,
+      synced.last.term == snapshot.term || synced.commit.index >= snapshot.index
+    {
+      return nil
+    }
     let reason = "\(snapshot) is newer than the log; let the node catch up, or use another member"
     return Doubt(Loss(first: 1), because: reason)
   }
@@ -89,8 +93,8 @@ extension Diagnosis {
       reason = "without a current manifest, segments may be missing"
     } else if evidence.vote?.lossRecord != nil {
       reason = "a loss record is pending; let the node catch up, or use another member"
-    } else if evidence.isClusterMember, verdicts.contains(.voteLost) {
-      reason = "the vote files, which record losses, are lost"
+    } else if evidence.isClusterMember, evidence.vote == nil || verdicts.contains(.voteLost) {
+      reason = "the vote files, which record losses, are lost or unreadable"
     } else if verdicts.contains(.badWatermark),
       evidence.shutdown != .clean || verdicts.count > 1
     {

@@ -8,7 +8,7 @@ public import LogIO
 /// if the log has since grown past its old end.
 ///
 /// While the manifest is unchanged, a poll scans only newly appended frames. Such a poll treats an
-/// invalid frame as a write in progress and stops there without an error.
+/// invalid frame as a write in progress, until the watermark file shows that it was synced.
 public struct LogTailer {
   private let directory: any StorageDirectory
   private let pause: () -> Void
@@ -92,7 +92,12 @@ public struct LogTailer {
     let number = try ManifestHeader.names.compactMap { name in
       try ManifestCopy.read(name, in: directory).scan?.lastEditNumber
     }.max()
-    if view != nil, number == manifestNumber { return try extend() }
+    if view != nil, number == manifestNumber {
+      // Read the watermark first, so that the frames that it covers are already complete.
+      let watermark = try WatermarkEvidence.read(in: directory)
+      if try extend() { return true }
+      if view?.reaches(watermark) == true { return false }
+    }
     let scan = try StableScan(directory, pause: pause)
     if let lost = scan.findings.first(where: {
       $0.verdict == .lostFile && affectsUndeliveredEntries($0)

@@ -246,6 +246,12 @@ public struct LogView: Sendable {
     return didGrow
   }
 
+  /// Returns false if `watermark` proves that the active segment has frames beyond this view.
+  func reaches(_ watermark: WatermarkEvidence) -> Bool {
+    guard let active else { return true }
+    return watermark.durableOrdinal(of: active.header.uid) <= active.end.ordinal
+  }
+
   private static func report(_ damage: LogError, to onDamage: ((LogError) -> Void)?)
     throws(LogError)
   {

@@ -58,9 +58,9 @@ package struct SurvivingBatches {
     // A frame in a newer format may change the meaning of all later frames.
     let limit = isTailAmbiguous == false ? tailOffset : scan?.unsupported?.offset
     var frames = try SurvivingFrames(file, header: header, limit: limit ?? record.end?.offset)
-    var (lastOrdinal, isTailHarmless) = (UInt32(0), true)
+    var (lastOrdinal, lastEnd, isTailHarmless) = (UInt32(0), Layout.segmentHeader, true)
     while let item = try frames.next() {
-      lastOrdinal = item.frame.ordinal
+      (lastOrdinal, lastEnd) = (item.frame.ordinal, item.offset + item.frame.extent)
       if item.followsUnknownFrame, item.offset < tailOffset { chainStarts.append(item.offset) }
       guard item.offset != misplaced else { continue }
       guard item.offset < tailOffset else {
@@ -101,9 +101,11 @@ package struct SurvivingBatches {
       // After a crash, the last writes may be recorded nowhere else.
       if reachesLastWrite, shutdown == .unclean {
         let isFollowedByZeros = try frames.isFollowedByZeros()
+        // A torn write is harmless, but a lost frame before it is not.
+        let isFollowedByTornWrite = isTailAmbiguous == false && lastEnd == tailOffset
         reachesLastWrite =
           segment.evidence.fileBytes ?? 0 >= record.capacity
-          && (isTailAmbiguous == false || isFollowedByZeros)
+          && (isFollowedByTornWrite || isFollowedByZeros)
       }
       if !reachesLastWrite { chainStart = .max }
       if !reachesLastWrite || isTailAmbiguous == true {
