@@ -11,7 +11,7 @@ import pytest
 from harness.faults import overwrite
 from harness.output import has_line, quiet, reported_gaps
 from harness.process import Exit, run, wait_until, walinspect
-from harness.sample import FIRST_FRAME, numbers, select
+from harness.sample import FIRST_FRAME, crc32c, numbers, select
 
 
 def test_intact_log_has_no_findings(intact):
@@ -218,14 +218,22 @@ class TestMissingManifest:
         assert has_line(terms.stderr, f"term.* {second['firstIndex']}-")
 
 
-def header_checksum(file):
-    """Returns the CRC32C of bytes 12 to 511, encoded as it is stored at byte 8 of the file."""
-    crc = 0xFFFFFFFF
-    for byte in file.read_bytes()[12:512]:
-        crc ^= byte
-        for _ in range(8):
-            crc = (crc >> 1) ^ (0x82F63B78 if crc & 1 else 0)
-    return (crc ^ 0xFFFFFFFF).to_bytes(4, "little")
+def header_checksum(file, size=512):
+    """Returns the CRC32C of a header from byte 12, encoded as it is stored at byte 8."""
+    return crc32c(file.read_bytes()[12:size])
+
+
+def test_segments_from_which_no_manifest_can_be_made_are_reported(sample):
+    sample.remove_manifests()
+    overwrite(sample.first_segment, 88, b"\x05")  # The term of the entry before entry 1.
+    overwrite(sample.first_segment, 8, header_checksum(sample.first_segment, 4096))
+    for path in sample, sample.first_segment:
+        walinspect("verify", path, status=(Exit.CORRUPT, Exit.FILE_MISSING))
+
+
+def test_terms_fails_if_a_segment_is_missing(sample):
+    sample.remove_first_segment()
+    assert sample.first_segment.name in walinspect("terms", sample, status=Exit.CORRUPT).stderr
 
 
 def assert_rejected_unchanged(log, message):

@@ -2,8 +2,8 @@
 
 from harness.faults import overwrite
 from harness.output import has_line, quiet
-from harness.process import walinspect
-from harness.sample import FIRST_FRAME, select
+from harness.process import raftlog, walinspect
+from harness.sample import FIRST_FRAME, crc32c, select
 
 
 def differences(*arguments):
@@ -17,6 +17,12 @@ def test_log_equals_itself(intact):
 def test_different_payloads_differ(intact, log):
     log.append(["something", "else"])
     assert "differ" in quiet(differences(intact, log)).lines[-1]
+
+
+def test_payloads_with_equal_checksums_differ():
+    for name, text in ("a", b"pay alice 100"), ("b", b"pay mallo 999"):
+        raftlog("append", "--data", name, input=text + crc32c(text) + b"\n")
+    assert "another payload" in differences("a", "b").stdout
 
 
 def test_only_the_corrupt_entries_of_a_batch_differ(intact, sample):
@@ -54,3 +60,9 @@ def test_corrupt_compressed_batch_differs(log):
     corrupt = log.copy("corrupt")
     overwrite(corrupt.segments()[0], FIRST_FRAME + 134, b"DAMAGED!")
     assert quiet(differences("--json", log, corrupt)).records[-1]["differences"] > 0
+
+
+def test_differences_come_with_the_doubts_about_a_log(sample, log):
+    log.append(["something", "else"])
+    sample.remove_manifests()
+    assert has_line(differences(sample, log).stderr, r"note: .* may be stale")

@@ -7,6 +7,7 @@ from subprocess import PIPE, TimeoutExpired
 
 import pytest
 
+from harness.faults import flip_bits
 from harness.output import has_line, quiet
 from harness.process import TIMEOUT, Exit, run, spawn, wait_until, walinspect
 
@@ -79,6 +80,16 @@ def test_read_follow_prints_its_range_and_exits(log, writer, start, expected):
     writer.send("three", "four", "five")
     assert tailer.communicate(timeout=TIMEOUT) == (expected, b"")
     assert tailer.returncode == Exit.OK
+
+
+def test_follow_fails_at_a_corrupt_entry_that_was_synced(log, writer):
+    tailer = spawn("raftlog", "read", "--data", log, "--follow", stdout=PIPE, stderr=PIPE)
+    assert tailer.stdout.read(8) == b"one\ntwo\n"
+    tailer.send_signal(signal.SIGSTOP)
+    writer.send("victim", "later")
+    flip_bits(*log.find(b"victim"))
+    tailer.send_signal(signal.SIGCONT)
+    assert tailer.wait(TIMEOUT) == Exit.CORRUPT
 
 
 def test_walinspect_follow_prints_entries_until_terminated(sample):

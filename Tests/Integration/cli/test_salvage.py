@@ -122,3 +122,13 @@ class TestMissingManifest:
         result = salvage(sample)
         assert reported_gaps(result) == [(1, 100)]
         assert result.stdout == numbers(101, 800)
+
+
+@pytest.mark.parametrize("command", [["salvage", "--to", "-"], ["repair", "--apply"]])
+def test_intermittent_read_error_voids_the_result(sample, inject, command):
+    sample.corrupt_segment_header()
+    before = sample.fingerprint()
+    fault = inject(sample.path, "pread", "EIO", nth=3, files=sample.active_segment.name)
+    result = walinspect(*command, sample, env=fault.env, status=Exit.IO_ERROR)
+    assert fault.hits and "healthy device" in result.stderr
+    assert sample.fingerprint() == before

@@ -19,6 +19,16 @@ def numbers(first, last):
     return "".join(f"{number}\n" for number in range(first, last + 1))
 
 
+def crc32c(data):
+    """The checksum as it is stored."""
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = (crc >> 1) ^ (0x82F63B78 if crc & 1 else 0)
+    return (crc ^ 0xFFFFFFFF).to_bytes(4, "little")
+
+
 def select(result, **fields):
     """The JSON records of a result that have these field values."""
     return [record for record in result.records if fields.items() <= record.items()]

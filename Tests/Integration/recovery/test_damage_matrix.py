@@ -143,6 +143,9 @@ def choose_offset(file, rng):
         return rng.randrange(*rng.choice(parts))
     if file.name.startswith("MANIFEST"):
         edits = [at for at in range(0, len(data), SECTOR) if data.startswith(b"RLE1", at)]
+        # Erasing a page with only the `closed` edit leaves exactly the files of a killed node.
+        if edits[-1] % PAGE == 0 and data[edits[-1] + 24] == 3:
+            edits.pop()
         return rng.choice([0, *edits]) + rng.randrange(1, 24)
     return rng.randrange(SECTOR if file.name == "watermark" else len(data))
 

@@ -1,6 +1,6 @@
 """`walinspect` and `raftlog recover-quorum` reach the same verdict as `raftlog serve`."""
 
-from harness.faults import flip_bits
+from harness.faults import flip_bits, zero_pages
 from harness.log import Log
 from harness.process import Exit, raftlog, walinspect
 from harness.recovery import kill_all, start_as_predicted
@@ -19,6 +19,31 @@ def test_repair_that_drops_needed_entries_does_not_make_a_node_look_clean(cluste
     walinspect("repair", node.log, "--keep", "after", "--apply", "--accept-loss", "1-", status=None)
     assert not start_as_predicted(node)
     node.log.verify(status=(Exit.CORRUPT, Exit.FILE_MISSING))
+
+
+def test_repair_of_an_erased_segment_does_not_let_a_member_forget_its_loss(cluster, keys):
+    node = cluster.start().follower()
+    value = keys.write(3)[-1]
+    kill_all(cluster)
+    zero_pages(node.log.find(value)[0], 0)
+    (node.log.path / "watermark").unlink()
+
+    walinspect("repair", node.log, "--apply", status=Exit.CORRUPT)
+    walinspect("repair", node.log, "--apply", "--accept-loss", "1-", "--accept-stale")
+    node.start()
+    assert cluster.wait_until(node.status, f"{node} starts")["intact"] == "no"
+
+
+def test_repair_fails_on_a_member_whose_snapshots_are_lost(cluster, keys):
+    node = cluster.start("--snapshot-every", "off", "--keep-entries", 1).follower()
+    for _ in range(2):
+        keys.fill_segment(node)
+        node.call("RAFT", "SNAPSHOT")
+    cluster.wait_until(lambda: node.status()["first"] > 1, "the log is compacted")
+    node.stop()
+    for file in node.log.path.glob("snapshot-*"):
+        file.unlink()
+    walinspect("repair", node.log, "--apply", status=Exit.FILE_MISSING)
 
 
 def test_quorum_recovery_does_not_drop_segments_that_stale_manifests_omit(cluster, keys):

@@ -78,6 +78,39 @@ def test_standalone_log_with_zeroed_tail_opens_only_after_the_loss_is_accepted(l
     log.verify()
 
 
+@pytest.mark.parametrize("sealed", [0, 1])
+def test_repair_asks_before_it_hides_an_erased_active_segment(log, sealed):
+    writer = log.writer("--codec", "none")
+    if sealed:
+        writer.send("x" * 2**19, "y" * 2**19, "z" * 2**19)
+    writer.send("acknowledged")
+    writer.kill()
+    file, _ = log.find(b"acknowledged")
+    kept = int(file.stem.split("-")[1]) - 1
+    assert (kept > 0) == bool(sealed)
+    zero_pages(file, 0)
+    (log.path / "watermark").unlink()
+
+    before = log.fingerprint()
+    walinspect("repair", log, "--apply", status=Exit.CORRUPT)
+    assert log.fingerprint() == before
+    walinspect("repair", log, "--apply", "--accept-loss", f"{kept + 1}-", "--accept-stale")
+    assert log.append(["new"], "--acks").lines == [str(kept + 1)]
+
+
+def test_repair_reports_the_missing_segment_that_only_the_watermark_names(log):
+    writer = log.writer("--codec", "none")
+    last = writer.send("x" * 2**19, "y" * 2**19, "z" * 2**19, "last")
+    wait_until(lambda: log.watermark().last == last, "the watermark reaches the last entry")
+    writer.kill()
+    file, _ = log.find(b"last")
+    for lost in file, *log.path.glob("MANIFEST-?"):
+        lost.unlink()
+    [plan] = walinspect("repair", "--json", log).records
+    first = int(file.stem.split("-")[1])
+    assert [(loss["firstIndex"], loss["lastIndex"]) for loss in plan["losses"]] == [(first, None)]
+
+
 def test_restarted_node_applies_its_committed_prefix_without_a_quorum(cluster, keys):
     node = cluster.start().follower()
     keys.write(10)

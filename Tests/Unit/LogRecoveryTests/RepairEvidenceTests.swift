@@ -41,7 +41,9 @@ import Testing
     _ = try SegmentFixture(on: disk, header: header)
     #expect(try LogFixture.diagnose(disk).blockingFindings.map(\.verdict) == [.manifestLost])
     #expect(throws: LogError.self) { try LogFixture.open(disk) }
-    #expect(try repair(disk).isAccepted)
+    // Without a manifest, later segments may be missing.
+    #expect(try !repair(disk).isAccepted)
+    #expect(try repair(disk, accepting: [Loss(first: 2001)]).isAccepted)
     let opened = try LogFixture.open(disk).opened
     #expect(opened.manifest.firstIndex == 2001 && opened.manifest.previousTerm == 3)
   }

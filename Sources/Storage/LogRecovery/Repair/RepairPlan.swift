@@ -99,13 +99,22 @@ extension RepairPlan {
       stale: planner.stale, choices: planner.choices, isAccepted: isAccepted)
   }
 
-  /// Returns the doubtful entries from `first` through `last`, and a note for each reason.
-  static func staleEntries(_ doubts: [Doubt], from first: LogIndex, through last: LogIndex)
-    -> (entries: [Loss], notes: [String])
-  {
-    guard first <= last else { return ([], []) }
+  /// Returns what the operator must accept to keep the entries `first` through `last` and lose the
+  /// `known` ones, and a note for each doubt.
+  ///
+  /// A repair removes the evidence for a doubt. If the end of the log is in doubt, and neither a stale
+  /// entry nor a known loss says so, the entries after `last` therefore count as lost.
+  static func consent(
+    for doubts: [Doubt], keeping first: LogIndex, through last: LogIndex, losing known: [Loss]
+  ) -> (stale: [Loss], losses: [Loss], notes: [String]) {
+    let stale = first <= last ? doubts.affecting(first...last) : []
+    let isEndReported =
+      stale.contains { $0.entries.contains(last) } || known.contains { $0.last ?? .max > last }
+    let ends = isEndReported ? [] : doubts.filter(\.entries.isOpenEnded)
     return (
-      doubts.entries(from: first, through: last), doubts.affecting(first...last).map(\.description)
+      stale.entries(from: first, through: last),
+      Loss.merged(known + ends.map { Loss(first: max($0.entries.first, last + 1)) }),
+      (stale + ends).map(\.description)
     )
   }
 
@@ -146,11 +155,12 @@ extension RepairPlan {
     let names = evidence.files.filter { $0.isRegular && changed.contains($0.name) }.map(\.name)
     let backups = try Self.backupSteps(
       names, beforeEdit: (evidence.manifest?.lastEditNumber ?? 0) + 1, in: directory)
-    let losses = Loss.merged(diagnosis.ambiguousLosses)
-    let (stale, staleNotes) = staleEntries(
-      try LogError.wrapping { try diagnosis.doubts(in: directory) },
-      from: evidence.manifest?.state.firstIndex ?? 1,
-      through: evidence.segments.last?.retainedScan?.end.index ?? 0)
+    let active = evidence.segments.last
+    let (stale, losses, staleNotes) = consent(
+      for: try LogError.wrapping { try diagnosis.doubts(in: directory) },
+      keeping: evidence.manifest?.state.firstIndex ?? 1,
+      through: active?.retainedScan?.end.index ?? active?.record.previousIndex ?? 0,
+      losing: diagnosis.ambiguousLosses)
     let isAccepted = accepting.cover(losses) && (acceptsStale || stale.isEmpty)
     let discarded = losses.map(\.description).joined(separator: ", ")
     let lossNotes =
@@ -158,7 +168,7 @@ extension RepairPlan {
       ? []
       : [
         "\(discarded) may have been acknowledged; opening the log for writing causes the same loss "
-          + "without confirmation; in both cases the discarded data is saved in quarantine/"
+          + "without confirmation; in both cases any discarded data is saved in quarantine/"
       ]
     return RepairPlan(
       steps: isAccepted ? backups + plan.steps : [],

@@ -110,12 +110,19 @@ struct RepairPlanner {
     {
       tailLosses = [Loss(first: last + 1)]
     }
-    losses = Loss.merged(kept.losses + tailLosses)
-    let choices = RepairPlan.Keep.allCases.map { side in
-      RepairPlan.Choice(keep: side, losses: Loss.merged(select(side).losses + tailLosses))
+    let doubts = try LogError.wrapping { try diagnosis.doubts(in: directory) }
+    func consent(for kept: SegmentChain.Selection) -> (
+      stale: [Loss], losses: [Loss], notes: [String]
+    ) {
+      RepairPlan.consent(
+        for: doubts, keeping: kept.first, through: kept.last, losing: kept.losses + tailLosses)
+    }
+    (stale, losses, notes) = consent(for: kept)
+    let choices = RepairPlan.Keep.allCases.map {
+      RepairPlan.Choice(keep: $0, losses: consent(for: select($0)).losses)
     }
     if Set(choices.map(\.losses)).count > 1 { self.choices = choices }
-    try findStaleEntries(in: kept)
+    try requireNoSplice(in: kept, doubts)
     explain(chain, kept)
     try build(chain, kept, using: &generator)
     try RecoveryPlan.requireRoundTrip(state, number: lastEditNumber + 1, path: evidence.path)
@@ -132,12 +139,11 @@ struct RepairPlanner {
       .first { (try? $0.verify()) != nil }?.header
   }
 
-  /// Sets `stale` to the kept entries that are in doubt.
-  private mutating func findStaleEntries(in kept: SegmentChain.Selection) throws(LogError) {
-    let doubts = try LogError.wrapping { try diagnosis.doubts(in: directory) }
-    (stale, notes) = RepairPlan.staleEntries(doubts, from: kept.first, through: kept.last)
-    // Keeping both sides of a lost frame may create a log that never existed. A leader compares
-    // only the last entries, so it would never correct the earlier ones (Log Matching).
+  /// Throws if a member would keep both sides of a lost frame, which may create a log that never
+  /// existed. A leader compares only the last entries, so it would never correct the earlier ones
+  /// (Log Matching).
+  private func requireNoSplice(in kept: SegmentChain.Selection, _ doubts: [Doubt]) throws(LogError)
+  {
     let spliced = doubts.map(\.entries).first { range in
       guard let last = range.last, kept.first <= last, last <= kept.last else { return false }
       return !losses.contains { $0.contains(last + 1) }
@@ -216,7 +222,8 @@ struct RepairPlanner {
     else { return [] }
     vote.generation += 1
     vote.isClusterMember = true
-    vote.lossRecord = LossRecord(term: vote.state.term, upperBound: nil)
+    vote.lossRecord = LossRecord(term: vote.state.term, upperBound: nil).merged(
+      with: vote.lossRecord)
     return RecoveryPlan.replaceVotes(evidence.votes, with: vote)
   }
 

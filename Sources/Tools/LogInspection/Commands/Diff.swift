@@ -1,4 +1,5 @@
 import ArgumentParser
+import LogBuffers
 import LogFormat
 import LogRecovery
 import RaftLogToolSupport
@@ -11,7 +12,7 @@ struct Diff: ParsableCommand {
   static let configuration = CommandConfiguration(
     abstract: "Compares the entries of two logs over their common index range.",
     discussion: """
-      Verifies every payload, then compares entries by index, term, kind, length and checksum. An \
+      Verifies every payload, then compares entries by index, term, kind and payload. An \
       entry that is corrupt or missing counts as a difference, even if both logs have the same \
       damage. Exit status: 0 the common range is equal; 1 the logs differ; 2 the entries are equal, \
       but some may be stale.
@@ -30,8 +31,8 @@ struct Diff: ParsableCommand {
 
   private func inspect(_ report: Report) throws -> ExitStatus {
     let logs = try [a, b].map { try Inspection($0) }
-    var left = try FingerprintCursor(logs[0].requireReadable())
-    var right = try FingerprintCursor(logs[1].requireReadable())
+    var left = try EntryCursor(logs[0].requireReadable())
+    var right = try EntryCursor(logs[1].requireReadable())
     let first = max(left.firstIndex, right.firstIndex)
     let last = min(left.lastIndex, right.lastIndex)
     let common = first <= last ? first...last : nil
@@ -55,7 +56,7 @@ struct Diff: ParsableCommand {
   }
 
   private func compare(
-    _ left: inout FingerprintCursor, _ right: inout FingerprintCursor,
+    _ left: inout EntryCursor, _ right: inout EntryCursor,
     _ range: ClosedRange<LogIndex>, _ diff: inout DiffReport
   ) throws {
     let progress = ProgressLine("comparing")
@@ -65,7 +66,10 @@ struct Diff: ParsableCommand {
       var through = index
       switch (a, b) {
       case (.entry(let a), .entry(let b)):
-        if a != b { try diff.addMismatch(index, a, b) }
+        // Records that end with their own CRC32C all have the same checksum.
+        if BatchRow(a) != BatchRow(b) || a.payload != b.payload {
+          try diff.addMismatch(index, BatchRow(a), BatchRow(b))
+        }
       case (.unreadable(let end), .entry), (.entry, .unreadable(let end)):
         let isLeft = if case .unreadable = a { true } else { false }
         through = min(end, range.upperBound)
@@ -109,7 +113,7 @@ private struct DiffReport {
       json.object("a", a.write)
       json.object("b", b.write)
     } text: {
-      ["entry \(index): A has \(a.summary), B has \(b.summary)"]
+      ["entry \(index): A has \(a.summary), B has \(a == b ? "another payload" : b.summary)"]
     }
   }
 
@@ -124,7 +128,7 @@ private struct DiffReport {
   }
 
   /// Prints the summary. `common` is the range that was compared, if any.
-  func finish(_ a: FingerprintCursor, _ b: FingerprintCursor, _ common: ClosedRange<LogIndex>?)
+  func finish(_ a: EntryCursor, _ b: EntryCursor, _ common: ClosedRange<LogIndex>?)
     throws
   {
     if reportCount > Self.reportsMax { try report.addText(["... further differences omitted"]) }

@@ -257,7 +257,7 @@ private struct SegmentPrinter {
     if !entries.keys.isActive || error != nil {
       try print(frame, header, at: offset, isInOrder, error)
     }
-    if let batch = body.batch { try print(batch, isCorrupt: error != nil, at: offset) }
+    if let batch = body.batch { try print(batch, of: frame, isCorrupt: error != nil, at: offset) }
   }
 
   private func print(
@@ -302,13 +302,19 @@ private struct SegmentPrinter {
 
   // MARK: Entries
 
-  private mutating func print(_ batch: Batch, isCorrupt: Bool, at offset: Int) throws {
+  private mutating func print(_ batch: Batch, of frame: Frame, isCorrupt: Bool, at offset: Int)
+    throws
+  {
     var payloads: [LogIndex: Bytes] = [:]
     if !isCorrupt, let decoded = try? batch.entries() {
       for entry in decoded { payloads[entry.index] = entry.payload }
     }
-    let location = logBatches[offset]
-    let unproven = location == nil ? scannedBatches[offset] : nil
+    // A misdirected write can put another frame of the segment at a batch's offset.
+    func find(in batches: [Int: BatchLocation]) -> BatchLocation? {
+      batches[offset]?.ordinal == frame.ordinal ? batches[offset] : nil
+    }
+    let location = find(in: logBatches)
+    let unproven = location == nil ? find(in: scannedBatches) : nil
     for (index, row) in zip(batch.header.indices, try batch.rows())
     where range.indices.contains(index) {
       var status = entryStatus(of: index, location)

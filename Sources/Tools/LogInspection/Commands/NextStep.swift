@@ -65,9 +65,14 @@ extension Assessment {
         "start the node" + (needsPeers ? "; it repairs itself from its peers; \(lastResort)" : ""))
     }
     if isOnlyMember {
-      return NextStep(
+      let advice =
         "the cluster has no other member, so put back the original files if they still exist "
-          + "(not older copies), or continue with the remaining data",
+        + "(not older copies), or "
+      guard recovery?.log.isSnapshotMissing != true else {
+        return NextStep(advice + "restore a backup")
+      }
+      return NextStep(
+        advice + "continue with the remaining data",
         command: "raftlog recover-quorum --data \(path)")
     }
     let remedy =

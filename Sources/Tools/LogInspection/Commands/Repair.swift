@@ -73,10 +73,14 @@ struct Repair: InspectCommand {
     try printPlan(plan, to: report)
     try report.flush()
     guard plan.isAccepted else { throw Self.lossNotAccepted(plan, path: options.path) }
-    if plan.isNoOp { return .clean }
     try execute(plan, in: inspection.directory)
-    let isVoteLost = Diagnosis(evidence).findings.contains { $0.verdict == .voteLost }
-    return try verify(inspection.directory, isVoteLost: isVoteLost, to: report)
+    let verdicts = Diagnosis(evidence).findings.map(\.verdict)
+    if verdicts.contains(.ambiguousTail), verdicts.contains(where: \.preventsOpen) {
+      // The first plan leaves the tail to a recovery, although its loss has been accepted.
+      let diagnosis = Diagnosis(try collectEvidence(inspection.directory))
+      try execute(try self.plan(diagnosis, in: inspection.directory), in: inspection.directory)
+    }
+    return try verify(isApplied: !plan.isNoOp, isVoteLost: verdicts.contains(.voteLost), to: report)
   }
 
   // MARK: Planning
@@ -202,6 +206,7 @@ struct Repair: InspectCommand {
   // MARK: Execution
 
   private func execute(_ plan: RepairPlan, in directory: any StorageDirectory) throws {
+    try ReadLedger.current?.requireConsistency()
     let progress = ProgressLine("repairing")
     var executor = DiskExecutor(directory: directory)
     for (i, step) in plan.steps.enumerated() {
@@ -217,35 +222,36 @@ struct Repair: InspectCommand {
     }
   }
 
-  /// Verifies the repaired log, prints the result and returns the exit status.
-  private func verify(
-    _ directory: any StorageDirectory, isVoteLost: Bool, to report: Report
-  ) throws -> ExitStatus {
-    let diagnosis = Diagnosis(try collectEvidence(directory))
-    let isNode = diagnosis.evidence.belongsToNode
-    let refusal = Self.refusal(of: directory, isNode: isNode)
-    let status = max(
-      ExitStatus(diagnosis.severity), refusal.map { ExitStatus(refusal: $0) } ?? .clean)
-    try report.add("result") { json in
-      json.field("isApplied", true)
-      json.field("path", options.path)
-      json.field("verdict", status.label)
-      json.field("findings", diagnosis.findings.count)
-      json.field("opens", refusal == nil && diagnosis.blockingFindings.isEmpty)
-    } text: {
-      diagnosis.findings.map { TextFormat.escaped("\($0)") }
-        + ["repair applied; verdict: \(status.label)"]
-        + (status == .recoverable ? ["the next open finishes the repair; no action is needed"] : [])
+  /// Verifies the log as `verify` does, prints the result and returns the exit status.
+  private func verify(isApplied: Bool, isVoteLost: Bool, to report: Report) throws -> ExitStatus {
+    let assessment = try Assessment(options.path, depth: .full, label: "verifying")
+    let (status, findings) = (assessment.status, assessment.findings)
+    if isApplied {
+      try report.add("result") { json in
+        json.field("isApplied", true)
+        json.field("path", options.path)
+        json.field("verdict", status.label)
+        json.field("findings", findings.count)
+        json.field("opens", assessment.opens)
+      } text: {
+        findings.map { TextFormat.escaped("\($0)") }
+          + ["repair applied; verdict: \(status.label)"]
+          + (status == .recoverable
+            ? ["the next open finishes the repair; no action is needed"] : [])
+      }
     }
-    if let refusal {
-      let outcome = isNode ? "the node still refuses to start" : "the log still refuses to open"
-      throw CommandFailure(status, "\(outcome): \(refusal)")
+    if let refusal = assessment.refusal {
+      let outcome =
+        assessment.inspection.isNode
+        ? "the node still refuses to start" : "the log still refuses to open"
+      throw CommandFailure(max(status, ExitStatus(refusal: refusal)), "\(outcome): \(refusal)")
     }
-    if isVoteLost { try report.addText(Self.lostVoteNotice(diagnosis)) }
-    // Exit with success if only recoverable findings or a lost vote remain. The next recovery
-    // resolves recoverable findings, and no repair can restore a vote.
-    let remaining = diagnosis.findings.filter { $0.verdict != .voteLost }.map(\.severity).max()
-    return remaining ?? .clean <= .recoverable ? .clean : status
+    if isVoteLost { try report.addText(Self.lostVoteNotice(assessment.inspection.diagnosis)) }
+    // The next recovery resolves recoverable findings, and no repair can restore a vote.
+    let remaining = findings.first { $0.verdict != .voteLost && $0.severity > .recoverable }
+    guard let remaining else { return .clean }
+    throw CommandFailure(
+      status, "this command cannot repair \(remaining); \(assessment.nextStep.advice)")
   }
 
   private static func refusal(of directory: any StorageDirectory, isNode: Bool) -> LogError? {

@@ -30,7 +30,9 @@ struct Terms: InspectCommand {
     try report.flush()
     let isEndKnown = try !inspection.view().endsInDamage
     if !isEndKnown { Output.printDiagnostic("damage hides any terms after entry \(last)") }
-    return try original.doubts().report(isComplete: gaps.isEmpty && isEndKnown)
+    let lost = original.findings.filter { $0.verdict == .lostFile }
+    for finding in lost { Output.printDiagnostic("\(finding)") }
+    return try original.doubts().report(isComplete: gaps.isEmpty && isEndKnown && lost.isEmpty)
   }
 }
 

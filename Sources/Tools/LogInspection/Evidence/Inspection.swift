@@ -54,7 +54,7 @@ struct Inspection {
   ) throws {
     let directory: any StorageDirectory
     do throws(StorageError) {
-      directory = try CommandEnvironment.directory(path)
+      directory = ReadLedger.watch(try CommandEnvironment.directory(path))
     } catch {
       switch error.errno {
       case .notDirectory: try self.init(detached: path, depth: depth, label: label)
@@ -105,7 +105,8 @@ struct Inspection {
       if isDetached { finding.detail += Self.noManifestSuffix }
       return finding
     }
-    reconstruction = try Self.reconstruct(scan, path, directory, depth: depth, label: label)
+    reconstruction =
+      isReconstructed ? [] : try Self.reconstruct(scan, path, directory, depth: depth, label: label)
     findings = scanFindings + reconstruction.flatMap(\.segmentFindings)
   }
 
@@ -152,8 +153,8 @@ private struct RegularFile {
 extension Inspection {
   /// Reconstructs the log from segment headers if the manifest is lost or unreadable.
   ///
-  /// Returns an empty array if the manifest is usable, a file has an unsupported format, or no
-  /// segment has a valid header.
+  /// Returns an empty array if the manifest is usable, a file has an unsupported format, no
+  /// segment has a valid header, or the headers contradict each other.
   private static func reconstruct(
     _ scan: StableScan, _ path: String, _ directory: any StorageDirectory,
     depth: ScanDepth, label: String
@@ -178,11 +179,10 @@ extension Inspection {
     guard !segments.isEmpty else { return [] }
     let overlay = try DetachedSegment.directory(of: segments, over: directory, path: path)
     let names = segments.map { ($0.canonicalName, $0.fileName) }
-    return [
-      try Inspection(
-        path, overlay, isDetached: false, isReconstructed: true,
-        onDiskNames: Dictionary(names, uniquingKeysWith: { $1 }), depth: depth, label: label)
-    ]
+    let inspection = try Inspection(
+      path, overlay, isDetached: false, isReconstructed: true,
+      onDiskNames: Dictionary(names, uniquingKeysWith: { $1 }), depth: depth, label: label)
+    return inspection.evidence.manifest == nil ? [] : [inspection]
   }
 
   /// The suffix added to the detail of findings that were made without the real manifest.

@@ -18,8 +18,10 @@ final class Report {
     let report = Report(format: isJSON ? format : nil)
     let status: ExitStatus
     do {
-      status = try body(report)
+      let reads = ReadLedger()
+      status = try ReadLedger.$current.withValue(reads) { try body(report) }
       try report.flush()
+      try reads.requireConsistency()
     } catch let error as OutputError where error.isBrokenPipe {
       Program.terminateOnBrokenPipe()
     } catch {

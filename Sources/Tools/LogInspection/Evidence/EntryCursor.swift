@@ -3,13 +3,13 @@ import LogFormat
 import LogIO
 import LogRecovery
 
-/// A forward-only cursor over the fingerprints of a log's entries: term, kind, length and checksum.
+/// A forward-only cursor over a log's entries.
 ///
 /// An entry whose payload fails its checksum is reported as unreadable, even if its metadata is
 /// intact. The cursor holds only one batch and one segment's batch locations at a time.
-struct FingerprintCursor {
+struct EntryCursor {
   enum ReadResult {
-    case entry(BatchRow)
+    case entry(Entry)
     /// The requested entry is unreadable, and so are all later entries up to and including the
     /// index `through`.
     case unreadable(through: LogIndex)
@@ -33,7 +33,7 @@ struct FingerprintCursor {
     lastIndex = max(lastIndices.last ?? 0, firstIndex - 1)
   }
 
-  /// Reads the fingerprint of the entry at `index`. The index must not decrease between calls.
+  /// Reads the entry at `index`. The index must not decrease between calls.
   mutating func read(_ index: LogIndex) throws -> ReadResult {
     while position < segments.count, lastIndices[position] < index {
       position += 1
@@ -72,7 +72,7 @@ private struct OpenSegment {
     }
   }
 
-  mutating func read(_ index: LogIndex, last: LogIndex) throws -> FingerprintCursor.ReadResult {
+  mutating func read(_ index: LogIndex, last: LogIndex) throws -> EntryCursor.ReadResult {
     while position < batches.count, batches[position].lastIndex < index {
       position += 1
       entries = nil
@@ -86,7 +86,7 @@ private struct OpenSegment {
       let next = entries?.first?.index ?? batch.lastIndex + 1
       return .unreadable(through: min(last, next - 1))
     }
-    return .entry(BatchRow(entry))
+    return .entry(entry)
   }
 
   private mutating func intactEntries(at location: BatchLocation) throws -> [Entry] {
