@@ -246,6 +246,20 @@ import Testing
     try expectCluster(from: recovery, startsAt: first)
   }
 
+  /// A node compacts corrupt entries that its peers no longer have, even if it still retains them.
+  @Test func quorumRecoveryLosesRetainedEntriesThatWereCompacted() throws {
+    let fixture = try makeSoleVoter(retainingFrom: 5)
+    fixture.step(.close)
+    let plan = try LogOpener.open(
+      fixture.disk, options: EngineOptions(), isMember: true, seed: 1, reporter: .silent)
+    var engine = LogEngine(plan.opened, options: EngineOptions(), seed: 2)
+    _ = try engine.compact(through: 20)
+    _ = try engine.close()
+    var driver = SynchronousDriver(directory: fixture.disk, onFailure: .abort)
+    while try driver.runNextJob(of: &engine) {}
+    #expect(try QuorumRecovery(from: fixture.disk).retainedLoss == Loss(5...20))
+  }
+
   @Test func quorumRecoveryBehindSnapshotLosesRetainedEntries() throws {
     let fixture = try SingleNodeFixture(peers: [leader])
     try installSnapshot(on: fixture)

@@ -105,6 +105,16 @@ import Testing
     #expect(try QuorumRecovery(from: fixture.disk).staleEntries().entries == [Loss(6...9)])
   }
 
+  @Test func unreadableVoteFilesMayHideALossRecord() throws {
+    let disk = try makeMember(snapshotAt: 5).disk
+    func doubts() throws -> [Loss] {
+      try Diagnosis(DirectoryEvidence.collect(disk)).doubts(in: disk).map(\.entries)
+    }
+    #expect(try doubts().isEmpty)
+    disk.faults = VoteFile.names.map { .unreadable(file: $0, sector: 0) }
+    #expect(try doubts() == [Loss(first: 1)])
+  }
+
   /// Without the watermark, a log whose last writes were erased looks complete.
   @Test func crashWithoutWatermarkCannotExcludeLoss() throws {
     let fixture = try SingleNodeFixture()

@@ -67,7 +67,8 @@ package struct QuorumRecovery: Sendable {
   /// The retained entries that the new cluster will lack. A log has no gaps, so these are all
   /// entries through the last unreadable one. The operator must accept this loss as well.
   package var retainedLoss: Loss? {
-    let first = survivor.log.boundary.index + 1
+    // A node that compacts corrupt entries can pass the boundary of its own snapshot.
+    let first = (survivor.snapshot?.info.boundary.index ?? 0) + 1
     return first <= boundary.index ? Loss(first...boundary.index) : nil
   }
 

@@ -200,12 +200,15 @@ package struct NodeRecovery: Sendable {
     if lossRecord != nil {
       problems.append("acknowledged entries after index \(log.terms.lastIndex) may be lost")
     }
+    let alternative =
+      log.isSnapshotMissing
+      ? "restore a backup"
+      : "run `raftlog recover-quorum --data \(path)` to continue with the remaining data"
     refusal = LogError(
       .corrupt,
       "cannot open \(path): \(problems.joined(separator: "; ")). The cluster has no other member to "
         + "repair it from, and the directory was not modified. Put back the original files if "
-        + "they still exist (not older copies), or run "
-        + "`raftlog recover-quorum --data \(path)` to continue with the remaining data",
+        + "they still exist (not older copies), or \(alternative)",
       findings: findings.filter { $0.severity >= .corrupt })
   }
 }
