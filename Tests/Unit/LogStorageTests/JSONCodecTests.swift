@@ -57,6 +57,14 @@ import Testing
     try expectRoundTrip([[Int128.max, nil], nil, [nil]])
   }
 
+  @Test func relativeURLIsRefused() throws {
+    struct Links: Codable, Equatable { var visited: Set<URL> }
+    let url = try #require(URL(string: "a", relativeTo: URL(string: "https://example.com/")))
+    let result = Result { try LogCodec.json(Links.self).encode(Links(visited: [url])) }
+    #expect("\(result)".contains("`visited` has a relative URL"))
+    try expectRoundTrip(Links(visited: [url.absoluteURL]))
+  }
+
   @Test func nullStaysNilForALenientType() throws {
     struct Lenient: Codable, Equatable {
       var name = "unknown"

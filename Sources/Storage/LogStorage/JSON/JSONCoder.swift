@@ -19,8 +19,10 @@ struct JSONCoder<Value: Codable>: Sendable {
       throw EncodingError.invalidValue(
         Decimal.nan, .init(codingPath: [], debugDescription: message))
     }
-    // The word is the start of `null`.
-    if text.contains(word: 0x6E_756C) { try NullCheck.run(on: value) }
+    // The word is the start of `null`, and a URL with a base has a slash.
+    if text.contains(word: 0x6E_756C) || text.contains(UInt8(ascii: "/")) {
+      try LossCheck.run(on: value)
+    }
     return text
   }
 

@@ -4,10 +4,11 @@
   import Foundation
 #endif
 
-/// An encoder that only looks for a present optional that encodes as `null`, such as `.some(nil)`.
-/// JSON cannot distinguish it from `nil`, so a node that decodes it would get another value.
-final class NullCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingContainer {
+/// An encoder that only looks for the values that a node would decode from JSON as other values: a
+/// present optional that encodes as `null`, such as `.some(nil)`, and a `URL` with a base.
+final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingContainer {
   private struct Found: Error {
+    let problem: String
     /// The names of the fields, innermost first.
     var names: [String] = []
   }
@@ -24,9 +25,7 @@ final class NullCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
       _ = try isNull(value)
     } catch let found as Found {
       let path = found.names.reversed().joined(separator: ".")
-      let message =
-        "\(path.isEmpty ? "the value" : "`\(path)`") has an optional that is present but encodes as "
-        + "null, which would be decoded as nil; use an enum or wrap the inner value in a struct"
+      let message = "\(path.isEmpty ? "the value" : "`\(path)`") has \(found.problem)"
       throw EncodingError.invalidValue(path, .init(codingPath: [], debugDescription: message))
     }
   }
@@ -38,11 +37,20 @@ final class NullCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
     if type == String.self || type == Bool.self || type == Data.self || type is any Numeric.Type {
       return false
     }
-    let check = NullCheck()
+    if type == URL.self {
+      guard (value as? URL)?.baseURL != nil else { return false }
+      throw Found(
+        problem: "a relative URL, which would be decoded as absolute; store its absoluteURL")
+    }
+    let check = LossCheck()
     try value.encode(to: check)
     guard check.isNull, !check.isContainer else { return false }
     // An optional encodes a value only if it is present.
-    if check.count > 0, type is any OptionalType.Type { throw Found() }
+    if check.count > 0, type is any OptionalType.Type {
+      throw Found(
+        problem: "an optional that is present but encodes as null, which would be decoded as nil; "
+          + "use an enum or wrap the inner value in a struct")
+    }
     return true
   }
 
@@ -63,17 +71,17 @@ final class NullCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
   func nestedContainer<Key>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> {
     .init(Fields())
   }
-  func nestedUnkeyedContainer() -> any UnkeyedEncodingContainer { NullCheck() }
-  func superEncoder() -> any Encoder { NullCheck() }
+  func nestedUnkeyedContainer() -> any UnkeyedEncodingContainer { LossCheck() }
+  func superEncoder() -> any Encoder { LossCheck() }
 
   private struct Fields<Key: CodingKey>: KeyedEncodingContainerProtocol {
     var codingPath: [any CodingKey] { [] }
 
     func encode(_ value: some Encodable, forKey key: Key) throws {
       do {
-        _ = try NullCheck.isNull(value)
+        _ = try LossCheck.isNull(value)
       } catch let found as Found {
-        throw Found(names: found.names + [key.stringValue])
+        throw Found(problem: found.problem, names: found.names + [key.stringValue])
       }
     }
 
@@ -87,9 +95,9 @@ final class NullCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
     func nestedContainer<Nested>(keyedBy type: Nested.Type, forKey key: Key)
       -> KeyedEncodingContainer<Nested>
     { .init(Fields<Nested>()) }
-    func nestedUnkeyedContainer(forKey key: Key) -> any UnkeyedEncodingContainer { NullCheck() }
-    func superEncoder() -> any Encoder { NullCheck() }
-    func superEncoder(forKey key: Key) -> any Encoder { NullCheck() }
+    func nestedUnkeyedContainer(forKey key: Key) -> any UnkeyedEncodingContainer { LossCheck() }
+    func superEncoder() -> any Encoder { LossCheck() }
+    func superEncoder(forKey key: Key) -> any Encoder { LossCheck() }
   }
 }
 
