@@ -131,6 +131,21 @@ import Testing
     #expect(Difference(Old.total(sum: 1), New.total(sum: -1, note: nil))?.second == "-1")
   }
 
+  @Test func differenceIsFoundInValuesThatAreStoredInObjects() {
+    class Base { var id = 0 }
+    final class Link: Base { weak var next: Link? }
+    func ring(_ id: Int) -> Link {
+      let link = Link()
+      (link.id, link.next) = (id, link)
+      return link
+    }
+    #expect(Difference(ring(1), ring(1)) == nil)
+    #expect(Difference(ring(1), ring(2))?.path == "state.id")
+    #expect(Difference(Bytes("a"), Bytes("b")) != nil)
+    #expect(Difference((Bytes("a"), Double.nan), (Bytes("b"), Double.nan)) != nil)
+    #expect(Difference((Bytes("a"), Double.nan), (Bytes("a"), Double.nan)) == nil)
+  }
+
   @Test func differenceNamesTheFirstField() {
     struct State: Equatable { var locks: [String: [Int]] }
     let common = State(locks: ["a": [1], "b": [1, 2]])
