@@ -179,6 +179,12 @@ package struct FramedBatch: ~Copyable {
     Bytes(copying: writer.span.extracting(Layout.frameHeader..<writer.count))
   }
 
+  /// Like `body`, but copies only if that frees most of the buffer.
+  package consuming func takeBody() -> Bytes {
+    let bytes = writer.finish()
+    return bytes[Layout.frameHeader..<bytes.count].detached
+  }
+
   /// Copies an existing batch, such as one read from another segment, to store it in a new frame.
   package init(adopting batch: Batch) throws(FormatError) {
     self.init(adopting: batch, try batch.termRuns(from: batch.header.firstIndex))

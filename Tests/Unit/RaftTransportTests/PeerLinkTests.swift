@@ -202,24 +202,67 @@ import Testing
 
   /// `send` drops the packet and returns `false` while the outbound buffer is full. This bounds the
   /// memory used for a peer that does not read.
-  @Test func sendFailsWhileOutboundBufferIsFull() throws {
-    let node = Node()
-    try node.channels[0].receive(.hello(hello(2).encoded))
+  private func largePacket(bytes: Int) -> Packet {
     let info = SnapshotInfo(
       position: LogPosition(term: 1, index: 1),
       configuration: ConfigurationEntry(index: 0, configuration: Configuration()),
       uid: UID(high: 1, low: 1), bytes: 16 << 20)
     let chunk = FileChunk(
-      file: .snapshot(info), offset: 0, bytes: 16 << 20, epoch: ReplicationEpoch(),
-      firstContactIndex: 0
-    )
-    let packet = Packet(
-      Envelope(from: 1, to: 2, term: 1, .chunk(chunk)),
-      chunk: Bytes([UInt8](repeating: 1, count: 16 << 20)))
+      file: .snapshot(info), offset: 0, bytes: bytes, epoch: ReplicationEpoch(),
+      firstContactIndex: 0)
+    let pattern = (0..<251).map { UInt8($0) }
+    var content: [UInt8] = []
+    while content.count < bytes { content += pattern }
+    return Packet(
+      Envelope(from: 1, to: 2, term: 1, .chunk(chunk)), chunk: Bytes(content)[0..<bytes])
+  }
+
+  @Test func sendFailsWhileOutboundBufferIsFull() throws {
+    let node = Node()
+    try node.channels[0].receive(.hello(hello(2).encoded))
+    let packet = largePacket(bytes: 16 << 20)
     let accepted = (0..<10).prefix { _ in node.peerLink.send(packet) }.count
     #expect(accepted == 3)
     node.peerLink.flush()
+    node.loop.run()
     #expect(node.peerLink.send(packet))
+  }
+
+  @Test func framesBehindALargeOneKeepTheirOrder() throws {
+    let node = Node()
+    try node.channels[0].receive(.hello(hello(2).encoded))
+    _ = try node.channels[0].hellos()
+    let large = largePacket(bytes: 3 << 20)
+    #expect(node.peerLink.send(large) && node.peerLink.send(heartbeat))
+    node.peerLink.announce()
+    #expect(node.peerLink.send(large))
+    node.peerLink.flush()
+    node.loop.run()
+    var (sent, expected) = (ByteBuffer(), ByteBuffer())
+    while let piece = try node.channels[0].readOutbound(as: ByteBuffer.self) {
+      #expect(piece.readableBytes <= 256 << 10)
+      sent.writeImmutableBuffer(piece)
+    }
+    let frames: [PeerFrame] = [
+      .packet(large.encoded), .packet(heartbeat.encoded), .hello(node.hello.encoded),
+      .packet(large.encoded),
+    ]
+    for frame in frames { expected.writeFrame(frame) }
+    let isEqual = sent == expected
+    #expect(isEqual)
+  }
+
+  @Test func restOfALargeFrameIsNotSentOnTheNextConnection() throws {
+    let node = Node()
+    try node.channels[0].receive(.hello(hello(2).encoded))
+    #expect(node.peerLink.send(largePacket(bytes: 3 << 20)))
+    node.peerLink.flush()
+    node.channels[0].close(promise: nil)
+    node.loop.advanceTime(by: .seconds(1))
+    try node.channels[1].receive(.hello(hello(2).encoded))
+    #expect(node.peerLink.send(heartbeat))
+    node.peerLink.flush()
+    #expect(try node.channels[1].frames().count == 2)
   }
 
   @Test func closedLinkDoesNotReconnect() {

@@ -186,6 +186,17 @@ import Testing
     #expect(try channel.rejectionReason() == "frame too large: 1025 bytes (limit 1024)")
   }
 
+  @Test(arguments: [1, 2] as [UInt64])
+  func onlyPacketsMayBeLargeAfterHandshake(kind: UInt64) throws {
+    let node = Node()
+    let channel = try node.accept()
+    try channel.receive(.hello(hello(2).encoded))
+    var buffer = ByteBuffer()
+    buffer.writeInteger(kind << 32 | 1025, endianness: .little)
+    try channel.writeInbound(buffer)
+    #expect(try channel.rejectionReason() == "frame too large: 1025 bytes (limit 1024)")
+  }
+
   /// The listener reads a large frame from only one non-member at a time, to bound memory use. It
   /// cannot reject such frames, because the sender may be a leader that this node does not know
   /// yet.

@@ -37,10 +37,10 @@ struct PayloadBatch: Sendable {
   /// The same encoding is used on disk and on the network.
   func encoded(at first: LogIndex, term: Term, group: UID, _ compression: Compression) -> Batch {
     var builder = BatchBuilder(
-      group: group, firstIndex: first, capacity: Layout.roundUpToPage(bytes))
+      group: group, firstIndex: first, capacity: Layout.roundUpToPage(Layout.frameHeader + bytes))
     for payload in payloads { builder.append(payload.span, kind: kind, term: term) }
     do throws(FormatError) {
-      return try Batch(builder.finish(compression).body)
+      return try Batch(builder.finish(compression).takeBody())
     } catch {
       preconditionFailure("failed to decode a newly built batch: \(error)")
     }

@@ -20,7 +20,7 @@ package enum PeerFrame {
   case packet(Bytes)
 
   package static let headerBytes = 8
-  /// The payload size limit until the handshake has completed.
+  /// The payload size limit of every frame except a packet after the handshake.
   package static let handshakeBytesMax = 1024
   /// The payload size limit after the handshake. It is large enough for a packet that carries an
   /// entry of the maximum size, plus the packet and batch headers. Packets with several batches are
@@ -47,14 +47,14 @@ extension ByteBuffer {
     }
   }
 
-  /// Creates a frame for `packet`, copying its batches only once.
-  init(framing packet: Packet) {
+  /// Creates a frame for `packet`, copying its batches only once, or the part before them.
+  init(framing packet: Packet, withAttachments: Bool) {
     let head = packet.encodedHead
     self = ByteBufferAllocator().buffer(
-      capacity: PeerFrame.headerBytes + head.count + packet.attachedBytes)
+      capacity: PeerFrame.headerBytes + head.count + (withAttachments ? packet.attachedBytes : 0))
     writeFrameHeader(.packet, payloadBytes: head.count + packet.attachedBytes)
     writeBytes(head.span)
-    packet.forEachAttachment { writeBytes($0.span) }
+    if withAttachments { packet.forEachAttachment { writeBytes($0.span) } }
   }
 
   private mutating func writeFrame(_ kind: PeerFrame.Kind, _ bytes: Bytes) {
@@ -100,7 +100,9 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
       let count = buffer.getInteger(at: buffer.readerIndex, endianness: .little, as: UInt32.self),
       let raw = buffer.getInteger(at: buffer.readerIndex + 4, as: UInt8.self)
     else { return nil }
-    let limit = isHandshakeComplete() ? PeerFrame.bytesMax : PeerFrame.handshakeBytesMax
+    // Only a packet may be large. Decoding megabytes of invalid text would hold the event loop.
+    let mayBeLarge = raw == PeerFrame.Kind.packet.rawValue && isHandshakeComplete()
+    let limit = mayBeLarge ? PeerFrame.bytesMax : PeerFrame.handshakeBytesMax
     guard count <= limit else {
       throw FrameError(reason: "frame too large: \(count) bytes (limit \(limit))")
     }

@@ -1,3 +1,4 @@
+import DequeModule
 import LogBuffers
 package import LogFormat
 package import Logging
@@ -46,6 +47,9 @@ package final class PeerLink: @unchecked Sendable {
   private var backoff = PeerLink.backoffMin
   /// The number of packet bytes that have not been written to the socket yet.
   private var pendingBytes = 0
+  /// The rest of a large frame, and the frames behind it. Copying such a frame at once for every peer
+  /// would hold the event loop, so it is written in pieces as the socket takes them.
+  private var unsent = Deque<Bytes>()
   private var needsFlush = false
   /// The last failure logged for each address, so that retries do not repeat the message.
   private var loggedFailures: [PeerAddress: String] = [:]
@@ -56,6 +60,8 @@ package final class PeerLink: @unchecked Sendable {
   /// The limit on `pendingBytes`, which bounds the memory used for a peer that does not read. A
   /// larger packet is allowed if nothing else is pending.
   private static let pendingBytesMax = 64 << 20
+  private static let largeFrameBytesMin = 2 << 20
+  private static let pieceBytes = 256 << 10
 
   /// Creates a disconnected link. `addresses` must not be empty, and all must have the peer's ID.
   package init(
@@ -77,13 +83,42 @@ package final class PeerLink: @unchecked Sendable {
   /// - Returns: False if the packet was dropped because the link is not open or its buffer is full.
   package func send(_ packet: Packet) -> Bool {
     guard case .open(let channel) = state else { return false }
-    let frame = ByteBuffer(framing: packet)
-    let bytes = frame.readableBytes
+    let isWhole = unsent.isEmpty && packet.attachedBytes < Self.largeFrameBytesMin
+    let frame = ByteBuffer(framing: packet, withAttachments: isWhole)
+    let bytes = frame.readableBytes + (isWhole ? 0 : packet.attachedBytes)
     guard pendingBytes + bytes <= Self.pendingBytesMax || pendingBytes == 0 else { return false }
     pendingBytes += bytes
     needsFlush = true
-    channel.write(frame).whenComplete { [self] _ in pendingBytes -= bytes }
+    if isWhole {
+      channel.write(frame).whenComplete { [self] _ in pendingBytes -= bytes }
+      return true
+    }
+    let isWriting = !unsent.isEmpty
+    unsent.append(Bytes(frame.readableBytesView))
+    packet.forEachAttachment { unsent.append($0) }
+    if !isWriting { writeNextPiece(to: channel) }
     return true
+  }
+
+  private func writeNextPiece(to channel: any Channel) {
+    var piece = channel.allocator.buffer(capacity: Self.pieceBytes)
+    while piece.readableBytes < Self.pieceBytes, let part = unsent.popFirst() {
+      let count = min(part.count, Self.pieceBytes - piece.readableBytes)
+      let head: Bytes = part[0..<count]
+      piece.writeBytes(head.span)
+      if count < part.count { unsent.prepend(part[count..<part.count]) }
+    }
+    let (bytes, isLast) = (piece.readableBytes, unsent.isEmpty)
+    channel.write(piece).whenComplete { [self] result in
+      pendingBytes -= bytes
+      // A failed write closes the channel.
+      guard !isLast, case .success = result else { return }
+      loop.execute { [self] in
+        guard isCurrent(channel) else { return }
+        writeNextPiece(to: channel)
+        channel.flush()
+      }
+    }
   }
 
   /// Repeats the handshake with the node's current identity.
@@ -107,7 +142,9 @@ package final class PeerLink: @unchecked Sendable {
   private func send(_ hello: Hello, on channel: any Channel) {
     var buffer = ByteBuffer()
     buffer.writeFrame(.hello(hello.encoded))
-    channel.writeAndFlush(buffer, promise: nil)
+    guard !unsent.isEmpty else { return channel.writeAndFlush(buffer, promise: nil) }
+    pendingBytes += buffer.readableBytes
+    unsent.append(Bytes(buffer.readableBytesView))
   }
 
   // MARK: Connecting
@@ -140,7 +177,7 @@ package final class PeerLink: @unchecked Sendable {
   private func closeAndReconnect(_ channel: any Channel) {
     state = .disconnected
     channel.close(promise: nil)
-    pendingBytes = 0
+    (pendingBytes, unsent) = (0, [])
     backoff = Self.backoffMin
     // Defer the callback to avoid reentering the delegate while it is updating the addresses.
     loop.execute { [weak delegate, peer] in delegate?.connectionLost(peer) }
@@ -286,7 +323,7 @@ package final class PeerLink: @unchecked Sendable {
     guard isCurrent(channel) else { return }
     let wasOpen = if case .open = state { true } else { false }
     state = .disconnected
-    pendingBytes = 0
+    (pendingBytes, unsent) = (0, [])
     delegate?.connectionLost(peer)
     if loggedFailures[addresses[0]] == nil {
       logFailure("peer unreachable", "connection lost", .info)
