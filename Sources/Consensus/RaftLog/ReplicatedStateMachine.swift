@@ -88,12 +88,13 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     _ command: Machine.Command, idempotencyKey: String? = nil, fence: Term? = nil
   ) async throws(ReplicatedLogError) -> (output: Machine.Output, index: LogIndex) {
     try await request("perform") { (runtime) throws(ReplicatedLogError) in
-      let payload = try payload(for: command, key: idempotencyKey)
+      var envelope = try envelope(for: command, key: idempotencyKey)
       let freesSpace = Machine.freesSpace(command)
       if case let version = Machine.requiredVersion(for: command), version > runtime.activeVersion {
         try await runtime.waitUntilActive(version: version)
       }
       let deadline = idempotencyKey == nil ? nil : runtime.host.now + runtime.leaderTimeout
+      let appliedIndex = runtime.appliedIndex
       // The rejection of a retry says nothing about an earlier attempt, so report that attempt.
       var uncertain: ReplicatedLogError?
       while true {
@@ -102,20 +103,21 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
           let reply = Promise<Machine.Output, ReplicatedLogError>()
           let waiter = ProposalWaiter<Machine.Output> { reply.complete($0) }
           unsafe runtime.perform(
-            payload, options: ProposalOptions(fence: fence, freesSpace: freesSpace), for: waiter)
+            envelope.encoded, options: ProposalOptions(fence: fence, freesSpace: freesSpace),
+            for: waiter)
           return (try await reply.value(), waiter.commandIndex)
         } catch {
           guard error.code != .cancelled, !error.isOutputEvicted else { throw error }
           guard error.mayHaveTakenEffect else { throw uncertain ?? error }
           guard let deadline, runtime.host.now < deadline else { throw error }
-          uncertain = error
+          (uncertain, envelope.retriesAfter) = (error, appliedIndex)
         }
       }
     }
   }
 
-  private func payload(for command: Machine.Command, key: String?) throws(ReplicatedLogError)
-    -> Bytes
+  private func envelope(for command: Machine.Command, key: String?) throws(ReplicatedLogError)
+    -> CommandEnvelope
   {
     if let count = key?.utf8.count, !(1...CommandEnvelope.keyBytesMax).contains(count) {
       throw ReplicatedLogError(
@@ -130,7 +132,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
       throw ReplicatedLogError(
         .codec, "the codec cannot decode the command that it encoded: \(error)")
     }
-    return CommandEnvelope(key: key.map { Bytes($0) } ?? Bytes(), command: encoded).encoded
+    return CommandEnvelope(key: key.map { Bytes($0) } ?? Bytes(), command: encoded)
   }
 
   /// Returns a command that the state machine retains; see `StateMachine.firstRetainedIndex`.

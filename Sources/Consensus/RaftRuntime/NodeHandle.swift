@@ -51,6 +51,8 @@ package final class NodeHandle: Sendable {
 
   /// See `Applier.activeVersion`.
   package var activeVersion: Int { applier.activeVersion }
+  /// A committed index, which precedes the entry of every later proposal.
+  package var appliedIndex: LogIndex { applier.steps }
 
   /// Whether the node is taking a snapshot, which may free space. Call this on the event loop.
   package var isTakingSnapshot: Bool { loop.stage.member?.node.isTakingSnapshot ?? false }

@@ -32,6 +32,8 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     nodes = try TestCluster(nodes: plan.nodes, seed: seed, in: oracle.world) {
       var configuration = $0
       configuration.options = plan.options
+      // No virtual time passes while entries are applied, so only an empty slice can end.
+      if seed % 5 == 0 { configuration.options.applyTimeSlice = .zero }
       configuration.logger = oracle.logger
       archive?.configure(&configuration)
       // The Redis server waits for a leader itself.

@@ -1,4 +1,5 @@
 import RaftLogTesting
+import TestSupport
 import Testing
 
 /// Tests leadership transfers, leadership updates and leader services in a simulated cluster.
@@ -167,12 +168,57 @@ import Testing
     }
   }
 
+  /// The leader is cut off after its followers have stored the command.
+  @Test(.enabled(if: isReleaseBuild))
+  func retryOfACommandWhoseKeyIsForgottenIsNotApplied() async throws {
+    let cluster = try TestCluster {
+      var configuration = $0
+      configuration.requestTimeout = .seconds(3600)
+      return Sum.node(configuration)
+    }
+    let (leader, other) = (try cluster.leader(), try cluster.follower())
+    try await cluster.run {
+      _ = try await cluster[leader].perform(0)
+      cluster.setRoundTripDelay(.milliseconds(20))
+      let call = cluster.start { try await cluster[leader].perform(1, idempotencyKey: "first") }
+      try await cluster.sleep(for: .milliseconds(15))
+      cluster.isolate(leader)
+      cluster.setRoundTripDelay(.zero)
+      try await cluster.sleep(for: .seconds(2))
+      #expect(try await cluster[other].read { $0.value } == 1)
+      try await withThrowingDiscardingTaskGroup { group in
+        for client in 0..<1000 {
+          group.addTask {
+            for i in 0..<100 {
+              try await cluster[other].perform(0, idempotencyKey: "\(client) \(i)")
+            }
+          }
+        }
+      }
+      cluster.heal()
+      #expect(await requestError { try await call.value }?.mayHaveTakenEffect == true)
+      #expect(try await cluster[other].read { $0.value } == 1)
+    }
+  }
+
   @Test func leaderServiceThrowsTheErrorOfItsClosure() async throws {
     struct Failure: Error {}
     let cluster = try TestCluster(nodes: 1) { Sum.node($0) }
     await #expect(throws: Failure.self) {
       try await cluster.run { try await cluster[1].leaderService { _ in throw Failure() }.run() }
     }
+  }
+
+  @Test(arguments: [ReplicatedLogError.Code.unknownOutcome, .inactiveVersion])
+  func leaderServiceRestartsAfterATransientError(_ code: ReplicatedLogError.Code) async throws {
+    struct Finished: Error {}
+    let (cluster, starts) = (try TestCluster(nodes: 1) { Sum.node($0) }, Recorded<Void>())
+    let service = cluster[1].leaderService { _ in
+      starts.append(())
+      if starts.all.count < 3 { throw ReplicatedLogError(code, "try again") }
+      throw Finished()
+    }
+    await #expect(throws: Finished.self) { try await cluster.run { try await service.run() } }
   }
 
   @Test func leadershipUpdatesReportEachTermAndEndWithTheNode() async throws {

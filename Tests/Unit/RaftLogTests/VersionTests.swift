@@ -92,6 +92,9 @@ extension StoredJournal {
 
 private struct Database<Program: Release>: StoredJournal {
   let storage: Storage
+  var firstRetained: LogIndex?
+
+  func firstRetainedIndex() -> LogIndex? { firstRetained }
 
   func migrate(to version: Int, checkpoint: Checkpoint) throws {
     let fault = storage.faults.withLock { $0[version] }
@@ -271,19 +274,22 @@ extension TestCluster {
 
   @Test func databaseKeepsItsVersionInAnotherCluster() throws {
     let storage = Storage()
-    func makeCluster(seed: UInt64, adopting id: String?) throws
+    func makeCluster(seed: UInt64, adopting id: String?, retaining index: LogIndex? = nil) throws
       -> TestCluster<ReplicatedStateMachine<Database<Two>>>
     {
       try TestCluster(nodes: 1, seed: seed) {
         var configuration = $0
         configuration.adoptedCluster = id
-        return Database<Two>(storage: storage).node(configuration)
+        return Database<Two>(storage: storage, firstRetained: index).node(configuration)
       }
     }
     try makeCluster(seed: 1, adopting: nil).perform(1, idempotencyKey: "a")
     let refusal = try makeCluster(seed: 2, adopting: "another").failure(of: 1)
     let id = try #require(refusal.split(separator: "\"").dropFirst().first)
     let original = storage.current
+    let retaining = try makeCluster(seed: 4, adopting: String(id), retaining: 3)
+    #expect(retaining.failure(of: 1).contains("so that firstRetainedIndex() returns nil"))
+    #expect(storage.current == original)
     let cluster = try makeCluster(seed: 3, adopting: String(id))
     _ = try cluster.leader()
     cluster.cutPower(of: 1)

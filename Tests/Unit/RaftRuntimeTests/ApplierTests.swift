@@ -62,6 +62,16 @@ import Testing
     #expect(results.all == ["2: 3", "read 6", "3: unknown"])
   }
 
+  @Test func batchEndsWhenItsTimeIsUpAndReadsAreServedInBetween() throws {
+    let batches = [try batch(1, [1, 2]), try batch(3, [4, 8])]
+    read(at: 3)
+    for index in 1...4 as ClosedRange<LogIndex> {
+      #expect(try applier.apply(batches) { true }.index == index)
+    }
+    read(at: 4)
+    #expect(results.all == ["read 7", "read 15"])
+  }
+
   @Test(arguments: [[], [1], [2], [3]] as [[UInt8]])
   func logOfAnEarlierFormatIsRefused(firstPayload: [UInt8]) throws {
     var builder = BatchBuilder(group: UID(high: 1, low: 1), firstIndex: 1)

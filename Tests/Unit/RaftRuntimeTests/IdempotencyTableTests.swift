@@ -17,6 +17,22 @@ import Testing
     #expect(isNew == [false, true, false, true])
   }
 
+  @Test mutating func retryIsSkippedOnlyIfItsFirstAttemptMayBeForgotten() {
+    func isTooLate(_ key: String, after index: LogIndex?) -> Bool {
+      var envelope = CommandEnvelope(key: Bytes(key), command: Bytes("command"))
+      envelope.retriesAfter = index
+      let decoded = CommandEnvelope(decoding: envelope.encoded)
+      #expect(decoded.retriesAfter == index && decoded.command == envelope.command)
+      return table.isTooLate(decoded, at: 200_000)
+    }
+    for key in 0..<IdempotencyTable.keysMax { _ = insert(key) }
+    #expect(!isTooLate("new", after: 0))
+    _ = insert(IdempotencyTable.keysMax)
+    #expect(isTooLate("0", after: 0))
+    #expect(!isTooLate("1", after: 0) && !isTooLate("0", after: nil))
+    #expect(!isTooLate("new", after: 2))
+  }
+
   /// Replicas divide the log into batches differently, and must still evict the same outputs.
   @Test(arguments: [1, 7, 40]) mutating func evictionKeepsKeysInAnyBatchSize(_ size: Int) {
     let output = Bytes([UInt8](repeating: 1, count: IdempotencyTable.outputBytesMax))

@@ -40,6 +40,11 @@ import Testing
     #expect(try run(seed: 7156, clients: .redis).violation == nil)
   }
 
+  /// A sole member first applies an entry while it starts with a newer program.
+  @Test func archiveIsComparedWithTheEntriesReplayedBeforeAnUpgrade() throws {
+    #expect(try run(seed: 200_963).violation == nil)
+  }
+
   @Test func replayRepeatsTheRunAndLogsItsActions() throws {
     let first = try run(seed: 2)
     let replayed = Mutex<(UInt64, Int)>((0, 0))

@@ -30,6 +30,9 @@ public struct NodeOptions: Sendable {
   /// Rewrites each data entry that a follower has forwarded, before the leader appends it. The
   /// function must accept any payload and must preserve its size.
   package var rewriteForwarded: (@Sendable (Bytes) -> Bytes)?
+  /// How long the state machine applies entries, or serves reads, before its other work gets a turn.
+  /// Neither the size of the entries nor the limit on one read bounds that time.
+  package var applyTimeSlice = Duration.milliseconds(20)
   /// Observes committed entries on their way to the state machine, for the simulator's checks.
   package var willApply: (@Sendable ([StoredBatch]) -> Void)?
   /// The size of the largest state that this node has memory for, or `nil` for no limit. The node

@@ -39,7 +39,9 @@ package final class Applier: @unchecked Sendable {
   /// The highest index for which a proposer has been registered. Entries after this index have no
   /// proposer, so they are applied without a lookup in `proposers`.
   private var lastAwaitedIndex: LogIndex = 0
+  /// The readers that wait for an entry.
   private var readers: [AnyReadWaiter] = []
+  let readyReaders = ReadQueue()
   private let startedIndex = Atomic<LogIndex>(0)
   private let digestHandlers = Mutex<[UInt64: DigestHandler]>([:])
   private let publishedVersion = Atomic(1)
@@ -47,7 +49,7 @@ package final class Applier: @unchecked Sendable {
   /// The active version as of the last applied batch. Thread-safe.
   var activeVersion: Int { publishedVersion.load(ordering: .acquiring) }
 
-  /// A number that increases with each entry that is passed to the state. Thread-safe.
+  /// The index of the last entry that was passed to the state or restored. Thread-safe.
   var steps: UInt64 { startedIndex.load(ordering: .relaxed) }
 
   package init(_ state: any ReplicaState) {
@@ -76,20 +78,25 @@ package final class Applier: @unchecked Sendable {
         return (snapshot.info.position.index, header.control, reader)
       }
     }
+    startedIndex.store(applied, ordering: .relaxed)
     if let snapshot { try restore(snapshot) }
     return applied
   }
 
-  /// Applies the entries that have not been applied yet.
-  package func apply(_ batches: [StoredBatch]) throws -> AppliedState {
+  /// Applies the entries that have not been applied yet. Stops early if `isTimeUp` returns true after
+  /// an entry.
+  package func apply(_ batches: [StoredBatch], until isTimeUp: () -> Bool = { false }) throws
+    -> AppliedState
+  {
     let end = batches.last?.indices.upperBound ?? 0
     let summary = try mutate { state in
       var bytes = 0
       for stored in batches where stored.indices.upperBound > applied {
-        try apply(stored, to: state)
+        let isLast = try !apply(stored, to: state, until: isTimeUp) || applied == end
         bytes += stored.batch.header.rawBytes
-        guard bytes >= Self.batchBytesMax || applied == end else { continue }
+        guard bytes >= Self.batchBytesMax || isLast else { continue }
         try state.finishBatch(at: applied)
+        if isLast { break }
         bytes = 0
       }
       // A persistent state machine can be ahead of a log that is still catching up.
@@ -99,11 +106,14 @@ package final class Applier: @unchecked Sendable {
     return summary
   }
 
-  private func apply(_ stored: StoredBatch, to state: any ReplicaState) throws {
+  /// Returns whether there is time for more entries.
+  private func apply(_ stored: StoredBatch, to state: any ReplicaState, until isTimeUp: () -> Bool)
+    throws -> Bool
+  {
     precondition(stored.indices.lowerBound <= applied + 1, "entries must be applied without gaps")
     if lastAwaitedIndex <= applied, try state.applyWithoutPayloads(stored) {
       applied = stored.indices.upperBound
-      return
+      return true
     }
     var reader = try stored.batch.reader(in: applied + 1...stored.indices.upperBound)
     let lastAwaitedIndex = lastAwaitedIndex
@@ -121,8 +131,13 @@ package final class Applier: @unchecked Sendable {
         proposer?.fail(.outputUnknown(at: index).adding(error))
         throw StateError(description: "cannot apply entry \(index): \(error)")
       }
+      if isTimeUp() {
+        applied = index
+        return false
+      }
     }
     applied = stored.indices.upperBound
+    return true
   }
 
   /// Applies the control entries in an entry that is not the application's. Its proposer, if any,
@@ -182,6 +197,7 @@ package final class Applier: @unchecked Sendable {
     // entry.
     guard index > applied else { return }
     applied = try mutate { try restore($0, from: StateReader(snapshot.stateReader), at: index) }
+    startedIndex.store(applied, ordering: .relaxed)
     // Fail the proposers whose entries the snapshot covers. This node did not apply those entries,
     // so it has no outputs for them.
     failProposers { $0.index <= applied }
@@ -267,19 +283,20 @@ package final class Applier: @unchecked Sendable {
   @unsafe package func read(
     _ waiters: [AnyReadWaiter], at index: LogIndex, since time: Duration
   ) {
-    guard let state else {
+    guard state != nil else {
       for reader in waiters { reader.fail(.stopped) }
       return
     }
     // Before entry 1, the state is this node's own initial value, and not the cluster's.
     let index = hasInitialState ? max(index, 1) : index
-    guard index > applied else { return completeReaders(waiters, state) }
+    guard index > applied else { return serve(waiters) }
     for reader in waiters { (reader.index, reader.waitingSince) = (index, time) }
     readers += waiters
   }
 
-  private func completeReaders(_ ready: [AnyReadWaiter], _ state: any ReplicaState) {
-    for reader in ready {
+  private func serve(_ ready: [AnyReadWaiter]) {
+    readyReaders.add(ready) { [self] reader in
+      guard let state else { return reader.fail(.stopped) }
       if let reader = reader as? SummaryWaiter {
         reader.succeed(state.summary(at: applied))
       } else {
@@ -289,10 +306,10 @@ package final class Applier: @unchecked Sendable {
   }
 
   private func completeReadyReaders() {
-    guard !readers.isEmpty, let state else { return }
+    guard !readers.isEmpty, state != nil else { return }
     let ready = readers.filter { $0.index <= applied }
     readers.removeAll { $0.index <= applied }
-    completeReaders(ready, state)
+    serve(ready)
   }
 
   private func failReaders(
@@ -316,6 +333,7 @@ package final class Applier: @unchecked Sendable {
     state = nil
     failProposers { _ in true }
     failReaders(.stopped) { _ in true }
+    readyReaders.shutdown()
   }
 
   private func failProposers(where shouldFail: (AnyProposalWaiter) -> Bool) {

@@ -36,7 +36,7 @@ final class ApplyScheduler: @unchecked Sendable {
   private var awaitedIndex: LogIndex = 0
   /// The earliest time at which the next batch may start, unless it is expedited.
   private var nextBatchTime = Duration.zero
-  /// The value of `target` when the last batch started. A size limit may have ended it earlier.
+  /// The value of `target` when the last batch started. A limit may have ended it earlier.
   private var batchTarget: LogIndex = 0
   private var isTimerScheduled = false
 
@@ -50,12 +50,12 @@ final class ApplyScheduler: @unchecked Sendable {
   private let io: NodeIO
   private let reporter: NodeReporter
   private let context: any NodeContext
+  private let timeSlice: Duration
   private let willApply: (@Sendable ([StoredBatch]) -> Void)?
 
   init(
     _ applier: Applier, applied: LogIndex, host: any NodeHost, io: NodeIO,
-    reporter: NodeReporter, context: any NodeContext,
-    willApply: (@Sendable ([StoredBatch]) -> Void)?
+    reporter: NodeReporter, context: any NodeContext, options: NodeOptions
   ) {
     target = applied
     // A plain log serves pages without its state machine, which only tracks retention.
@@ -65,7 +65,7 @@ final class ApplyScheduler: @unchecked Sendable {
     self.io = io
     self.reporter = reporter
     self.context = context
-    self.willApply = willApply
+    (timeSlice, willApply) = (options.applyTimeSlice, options.willApply)
   }
 
   /// Whether a request waits for an entry after `applied`.
@@ -94,7 +94,12 @@ final class ApplyScheduler: @unchecked Sendable {
     // Call the host directly, because `NodeIO.run` would allocate two more closures per batch.
     host.execute(on: .stateMachine) { [self] in
       let start = host.now
-      let result = Result { try applier.apply(try read(source)) }
+      let result = Result {
+        let batches = try read(source)
+        // The slice excludes the read, which a short batch would have to repeat.
+        let end = host.now + timeSlice
+        return try applier.apply(batches) { host.now >= end }
+      }
       reporter.recordApply(host.now - start)
       host.execute { [self] in batchCompleted(result) }
     }

@@ -69,6 +69,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     self.applier = applier
     self.leadership = leadership
     self.onStop = onStop
+    applier.readyReaders.attach(to: host, slice: options.node.applyTimeSlice)
     reporter = NodeReporter(options)
     io = NodeIO(directory, host: host, reporter: reporter)
     peers = PeerManager(options, host: host, applier: applier)
@@ -121,7 +122,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       node,
       applyScheduler: ApplyScheduler(
         applier, applied: applied, host: host, io: io, reporter: reporter, context: self,
-        willApply: options.node.willApply),
+        options: options.node),
       snapshots: SnapshotCoordinator(applier, io: io, reporter: reporter, context: self),
       membership: MembershipCoordinator(options, host: host, proposals: proposals, context: self),
       retention: RetentionEnforcer(host: host, proposals: proposals, context: self),

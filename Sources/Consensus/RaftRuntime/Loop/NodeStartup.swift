@@ -311,7 +311,9 @@ final class NodeStartup: @unchecked Sendable {
         applied < node.engine.lastIndex, !isCancelled.load(ordering: .relaxed),
         let request = node.engine.readRequest(from: applied + 1)
       {
-        applied = try applier.apply(io.readForApply(.disk(request), bytesMax: 1 << 20)).index
+        let batches = try io.readForApply(.disk(request), bytesMax: 1 << 20)
+        options.willApply?(batches)
+        applied = try applier.apply(batches).index
       }
       return applied
     } catch {

@@ -116,7 +116,8 @@ package final class TurnScheduler: @unchecked Sendable {
   private func runQueuedTurns() {
     while spent < Self.slice, queues.contains(where: { !$0.isEmpty }) {
       lastQueue = (lastQueue + 1) % queues.count
-      if let work = queues[lastQueue].popFirst() { runTurn(work) }
+      // The turn includes releasing the work, which may be the last owner of a large reply.
+      if !queues[lastQueue].isEmpty { runTurn { queues[lastQueue].popFirst()?() } }
     }
     isScheduled = false
     if spent >= Self.slice { schedule() }

@@ -74,6 +74,15 @@ package struct IdempotencyTable: Sendable {
     return (true, record)
   }
 
+  /// Returns whether a command is a retry that must be skipped, because the table may have forgotten
+  /// an earlier attempt.
+  package func isTooLate(_ envelope: CommandEnvelope, at index: LogIndex) -> Bool {
+    guard let start = envelope.retriesAfter, let oldest = records.first else { return false }
+    // A key that was adopted with a database can have any index.
+    return oldest.sequence > 0 && start < oldest.index && oldest.index < index
+      && sequences[envelope.key] == nil
+  }
+
   /// Returns the records that change when the newest keys receive `outputs`, one each. The result
   /// includes the records whose outputs are evicted. Pass it to `update`.
   package func changes(caching outputs: [Bytes?]) -> [Record] {
@@ -152,4 +161,10 @@ extension IdempotencyTable.Record {
     proposer.originalIndex = min(index, proposer.index)
     unsafe proposer.succeed(unchecked: value)
   }
+}
+
+extension ReplicatedLogError {
+  /// Ends the retries of a command. The caller gets the error of the uncertain attempt.
+  static let retryTooLate = ReplicatedLogError(
+    .invalidRequest, "the retry was skipped, because its idempotency key may have been forgotten")
 }

@@ -47,6 +47,9 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
   private func apply(
     _ envelope: CommandEnvelope, _ context: CommandContext, for proposer: AnyProposalWaiter?
   ) throws {
+    guard !keys.isTooLate(envelope, at: context.index) else {
+      return proposer?.fail(.retryTooLate) ?? ()
+    }
     let hasKey = !envelope.key.isEmpty
     if hasKey, case (false, let original) = keys.insert(envelope.key, at: context.index) {
       if let proposer { original.reply(to: proposer, codec: codec.output) }

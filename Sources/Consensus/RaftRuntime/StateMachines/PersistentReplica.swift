@@ -73,7 +73,12 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   package var hasInitialState: Bool { true }
 
   package func requireNoData() throws {
-    if let stored = try loadCheckpoint() { throw NodeError(newLogWithDatabaseOf: stored.group) }
+    if let stored = try loadCheckpoint() {
+      throw NodeError(
+        code: .foreignDatabase,
+        message: "the state machine's database belongs to cluster \(stored.group), but the data "
+          + "directory is new; a node that joins or has other founders needs an empty database")
+    }
     if try hasData() { throw NodeError.dataWithoutCheckpoint }
   }
 
@@ -87,7 +92,11 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
         throw NodeError(newLogWithDatabaseOf: stored.group)
       }
       if let firstRetained, stored.index != index {
-        throw NodeError(foreignDatabase: "retains the old log's commands from \(firstRetained)")
+        throw NodeError(
+          code: .foreignDatabase,
+          message: "the state machine's database retains commands from index \(firstRetained), "
+            + "which the new log does not have; remove its references to them, so that "
+            + "firstRetainedIndex() returns nil, and start again")
       }
       if stored.group.description == adoptedCluster {
         control.adoptedFingerprint = try fingerprint()
@@ -187,6 +196,9 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
     let envelope = CommandEnvelope(decoding: entry.payload)
+    guard !keys.isTooLate(envelope, at: entry.index) else {
+      return proposer?.fail(.retryTooLate) ?? ()
+    }
     let offset = pending.commands.count
     if !envelope.key.isEmpty {
       if case (false, let original) = keys.insert(envelope.key, at: entry.index) {

@@ -68,6 +68,8 @@ public protocol PersistentStateMachine<Command, Output>: StateMachineProtocol, S
 
   /// Atomically replaces the entire database, including the checkpoint rows, with a snapshot.
   ///
+  /// In an actor, declare this method `nonisolated(nonsending)`, because the reader is not `Sendable`.
+  ///
   /// - Parameter reader: The bytes that `snapshot()` produced on this or another node.
   /// - Throws: Any error, to halt this node.
   func restore(from reader: inout StateReader) async throws
