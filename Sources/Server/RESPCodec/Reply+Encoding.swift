@@ -66,7 +66,14 @@ extension ByteWriter {
   /// Writes one line. CR and LF in `text` become spaces, because they would end the line early.
   fileprivate mutating func writeLine(_ prefix: TypePrefix, _ text: String) {
     u8(UInt8(ascii: prefix))
-    for byte in text.utf8 { u8(byte == 0x0A || byte == 0x0D ? UInt8(ascii: " ") : byte) }
+    let start = count
+    var text = text
+    text.withUTF8 { line in
+      unsafe bytes(line.span.bytes)
+      for i in 0..<line.count where unsafe line[i] == 0x0A || line[i] == 0x0D {
+        replace(at: start + i, with: UInt8(ascii: " "))
+      }
+    }
     writeCRLF()
   }
 

@@ -213,6 +213,13 @@ void raftlog_disable_fast_bins(void) {
 #endif
 }
 
+void raftlog_reuse_large_blocks(void) {
+#if defined(__GLIBC__)
+  mallopt(M_MMAP_THRESHOLD, 32 << 20);
+  mallopt(M_TRIM_THRESHOLD, 64 << 20);
+#endif
+}
+
 void raftlog_trim_heap(void) {
 #if defined(__GLIBC__)
   malloc_trim(0);

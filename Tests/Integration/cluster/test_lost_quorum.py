@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
+import redis
 
 from harness.faults import flip_bits, zero_pages
 from harness.log import Log
@@ -239,3 +240,21 @@ def test_recovery_keeps_stream_records_from_before_the_snapshot(cluster):
     recover_quorum(node, "--into", "new")
     start_recovered(node)
     assert node.call("XRANGE", "events", "-", "+") == [["1-0", ["field", "value"]]]
+
+
+def test_error_names_only_the_lost_stream_records(cluster):
+    node = cluster.start(size=1)[1]
+    for number in range(1, 10):
+        node.call("XADD", "events", number, "field", f"<value {number}>")
+    node.call("RAFT", "SNAPSHOT")
+    node.kill()
+    for segment in node.log.path.glob("*.wal"):
+        if (offset := segment.read_bytes().find(b"<value 3>")) >= 0:
+            flip_bits(segment, offset)
+    lost = re.search(r"--accept-loss (\S+)", recover_quorum(node).stdout)[1]
+    recover_quorum(node, "--into", "new", "--accept-loss", lost)
+    start_recovered(node)
+    with pytest.raises(redis.ResponseError, match="^IOERR cannot read stream records 1-0 to 3-0: "):
+        node.call("XRANGE", "events", "-", "+")
+    assert node.call("XTRIM", "events", "MINID", 4) == 3
+    assert len(node.call("XRANGE", "events", "-", "+")) == 6

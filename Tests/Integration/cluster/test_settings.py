@@ -84,6 +84,12 @@ def test_invalid_number_is_reported_with_option_and_value(node):
     assert "snapshot-entries" in error and "none" in error
 
 
+def test_id_that_no_redis_integer_can_hold_is_rejected(node):
+    peers = f"{2**63}=127.0.0.1:{node.peer_port}"
+    result = raftlog("serve", "--data", "data", "--id", 2**63, "--peers", peers, status=Exit.USAGE)
+    assert "2^63" in result.stderr
+
+
 def test_entry_count_triggers_snapshot(node):
     serve(node, "--snapshot-every", "off", "--snapshot-entries", 20)
     node.cluster.leader()

@@ -57,6 +57,8 @@ def values(scale):
         "page": b"w" * 4096,
         "word": b"w" * 15,
         "text": b"w" * 16_000,
+        # Comparing these as Unicode text takes quadratic time.
+        "marks": ("\u0344" * 4000 + "\u0316" * 4000).encode(),
         "class": b"*[" + b"w" * 16_000 + b"]",
         "long-class": b"*[" + b"w" * size + b"]",
         "backtracking": b"*" + b"k" * (size // 2) + b"x",
@@ -211,6 +213,10 @@ SERVER = [
     command("ECHO <value>", "$N"),
     command("100 x HELLO 3 340[AUTH default <word>]", "%7"),
     command("250 x AUTH default <text>", "+OK"),
+    command("100 x AUTH <marks> x; HELLO 3 AUTH <marks> x", "-WRONGPASS"),
+    command("100 x CLIENT KILL <marks>; CLIENT KILL USER <marks>", "-ERR No such"),
+    command("100 x RAFT ADD 4 <marks>; CONFIG GET <marks>", "-ERR invalid address"),
+    command("100 x <marks>; XGROUP <marks>; INFO <marks>; SUBSCRIBE <marks>", "-ERR unknown"),
     command("250 x SELECT <text>", "-ERR value is not an integer"),
     command("QUIT 1023[<word>]", "-CLOSED"),
     command("max x RESET", "+RESET"),
@@ -294,6 +300,7 @@ STREAM_READS = [
     command("XINFO CONSUMERS log workers", "*N"),
     command("100 x XPENDING log workers", "*4 :{pending}"),
     command("XPENDING log workers - + 100000000", f"*{{pending}} | {TOO_LARGE}"),
+    command("1000 x XPENDING log workers - + 1", "*1"),
     command("XPENDING log workers IDLE 100000000 - + 1 c", "*0"),
     command("max x XRETENTION GET log", "*12"),
 ]
@@ -310,6 +317,7 @@ TRANSACTIONS = [
     command("MULTI; sources x XAUTOCLAIM log workers c 100000000 0; EXEC", "*N *3"),
     command("MULTI; sources x XREADGROUP GROUP workers c STREAMS log 0; EXEC", "*N *1"),
     command("MULTI; queued x DEL missing; EXEC", "*N :0"),
+    command("MULTI; INCR n; queued x XGROUP HELP; EXEC", f"*N | {TOO_MANY_STEPS}"),
     command("MULTI; max x FLUSHALL; DISCARD", "+OK | -ERR transaction exceeds"),
     unbounded("MULTI; queued x INCR key:%; EXEC", "*N :2"),
     command("12 x WATCH 1023[key:%]; MULTI; INCR n; EXEC", "+OK"),
@@ -394,10 +402,11 @@ STREAM_WRITES = [
     command("10 x XAUTOCLAIM log workers c 100000000 0 COUNT 100000000", "*3"),
     command("XAUTOCLAIM log workers <name> 0 0 COUNT 100000000", "*3 $N"),
     command("XCLAIM log workers c 100000000 max[%-1]", "*0"),
+    # This makes 10,000 scattered records pending.
+    unbounded("XGROUP CREATE log sparse 0; XCLAIM log sparse c 0 sources[%-1] FORCE", "+OK"),
     Case(
         "claims among scattered pending records",
         [
-            send("XGROUP CREATE log sparse 0; XCLAIM log sparse c 0 sources[%-1] FORCE", "+OK"),
             send("SET a b; 40 x XAUTOCLAIM log sparse c 100000000 0 COUNT 1000", "+OK"),
             send("MULTI; sources x XAUTOCLAIM log sparse c 100000000 0; EXEC", "*N"),
             send("MULTI; XCLAIM log sparse c 100000000 sources[%-1]; EXEC", "*1"),

@@ -70,6 +70,34 @@ import Testing
     #expect(reply.hasSuffix("32768 steps; read separately"))
   }
 
+  /// The string leaves less of the session's budget than the idle stream takes.
+  @Test mutating func readWithLittleBudgetDoesNotHideRecords() throws {
+    try apply(["RAFT SESSION", "XADD idle 1-1 f v", "XADD full 1-1 f v"])
+    let value = [UInt8](repeating: 120, count: (4 << 20) - 100)
+    _ = try shell.apply([.command(Shell.arguments("SET big") + [value])])
+    var options = ExecOptions()
+    options.session = RequestNumber(session: 1, number: 1)
+    let reply = try shell.exec(["GET big", "XREAD STREAMS idle full 1-1 0"], options)
+    #expect(String(reply.suffix(100)).contains("full"))
+  }
+
+  @Test mutating func replyDoesNotPinTheEntriesOfTrimmedRecords() throws {
+    for _ in 1...20 { try apply(["XADD s MAXLEN 5 1-* f v"]) }
+    let reply = shell.keyspace.replies(to: [.command(Shell.arguments("XRANGE s - +"))])[0]
+    var first: LogIndex?
+    PendingReply.ready(reply).forEachRecordList { first = $0.indexMin }
+    #expect(first == 16)
+  }
+
+  @Test mutating func retryReturnsDescendingRecordsInTheirOrder() throws {
+    try append(300, to: "s")
+    try apply(["RAFT SESSION"])
+    var options = ExecOptions()
+    options.session = RequestNumber(session: 1, number: 1)
+    let expected = "*1 " + shell.run("XREVRANGE s + -")
+    for _ in 1...2 { #expect(try shell.exec(["XREVRANGE s + -"], options) == expected) }
+  }
+
   @Test mutating func pipelineCannotRepeatALargeRetryWithoutLimit() throws {
     try apply(["RAFT SESSION", "SET k \(String(repeating: "v", count: 300_000))"])
     var options = ExecOptions()

@@ -205,6 +205,19 @@ import Testing
     }
   }
 
+  @Test func clientThatStopsWithinALargeRequestIsDisconnected() throws {
+    let (large, small) = (try connect(to: 1), try connect(to: 1))
+    try small.writeInbound(ByteBuffer(string: "*2\r\n$4\r\nECHO\r\n$9\r\n"))
+    try large.writeInbound(ByteBuffer(string: "*2\r\n$4\r\nECHO\r\n$900000\r\n"))
+    for _ in 0..<3 {
+      try large.writeInbound(ByteBuffer(repeating: 0, count: 100_000))
+      cluster.advance(by: .seconds(50))
+      #expect(large.isActive)
+    }
+    cluster.advance(by: .seconds(11))
+    #expect(!large.isActive && small.isActive)
+  }
+
   @Test func closingConnectionStaysWhileItsClientReads() throws {
     let client = try connect(to: try cluster.leader())
     let socket = try client.pipeline.syncOperations.handler(type: MockSocket.self)

@@ -213,9 +213,12 @@ extension [UInt8] {
   /// The start of the bytes as text, for an error message.
   var quoted: String { String(decoding: prefix(1024), as: UTF8.self) }
 
-  /// The bytes as a lowercase string, for matching command and subcommand names. The string is cut
-  /// off at a length that no name has.
-  package var lowercasedString: String {
-    String(decoding: prefix(64), as: UTF8.self).lowercased()
-  }
+  /// The bytes as a string, cut off at a length that no known name or IP address has.
+  ///
+  /// Never compare or hash a longer string from a client. `String` sorts combining marks to do that,
+  /// which takes quadratic time.
+  package var shortString: String { String(decoding: prefix(64), as: UTF8.self) }
+
+  /// `shortString` in lowercase, for matching command and subcommand names.
+  package var lowercasedString: String { shortString.lowercased() }
 }

@@ -55,7 +55,7 @@ package enum Command: Hashable, Sendable {
     }
   }
 
-  /// Returns the `HELP` subcommand of a command.
+  /// Returns the `HELP` subcommand of a command. Store it, because a transaction can repeat it.
   static func help(_ name: String, _ subcommands: String...) -> Command {
     .read(.constant(.array((subcommands + ["HELP"]).map { .simple("\(name) \($0)") })))
   }

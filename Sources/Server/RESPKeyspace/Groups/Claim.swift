@@ -175,8 +175,9 @@ extension Keyspace {
         }
       }
       for id in deleted { group.acknowledge(id) }
+      let consumer =
+        claimed.isEmpty ? target.consumer : group.touchConsumer(target.consumer, at: now)
       for (id, _) in claimed {
-        let consumer = group.touchConsumer(target.consumer, at: now)
         let count = group.pending[id]!.count &+ (target.returnsIDs ? 0 : 1)
         group.deliver(id, .init(consumer: consumer, time: now, count: count))
       }

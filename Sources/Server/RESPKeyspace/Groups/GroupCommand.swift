@@ -34,6 +34,11 @@ package struct GroupCommand: Hashable, Sendable {
 }
 
 extension Command {
+  private static let groupHelp = help(
+    "XGROUP", "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
+    "CREATECONSUMER <key> <group> <consumer>", "DELCONSUMER <key> <group> <consumer>",
+    "DESTROY <key> <group>", "SETID <key> <group> <id|$> [ENTRIESREAD <count>]")
+
   /// Parses the arguments of `XGROUP`.
   init(group arguments: inout Arguments) throws(CommandError) {
     let subcommand = arguments.next()
@@ -43,10 +48,7 @@ extension Command {
       ("delconsumer", 3):
       break
     case ("help", 0):
-      self = .help(
-        "XGROUP", "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
-        "CREATECONSUMER <key> <group> <consumer>", "DELCONSUMER <key> <group> <consumer>",
-        "DESTROY <key> <group>", "SETID <key> <group> <id|$> [ENTRIESREAD <count>]")
+      self = Self.groupHelp
       return
     case ("create", _), ("setid", _), ("destroy", _), ("createconsumer", _), ("delconsumer", _),
       ("help", _):

@@ -50,7 +50,9 @@ package struct RecordList: DeferredElements, IteratorProtocol {
       let chunk = all[i]
       i += isReversed ? -1 : 1
       if isReversed ? chunk.last.id < range.lowerBound : chunk.first.id > range.upperBound { break }
-      if tail.isEmpty, range.contains(chunk.first.id), range.contains(chunk.last.id),
+      // Trimming does not raise the `indexMin` of the first chunk, which would keep old entries pinned.
+      if tail.isEmpty, chunk.first.id != all[0].first.id, range.contains(chunk.first.id),
+        range.contains(chunk.last.id),
         chunk.count <= limit - count, chunk.bodyBytes <= bytesMax - bodyBytes
       {
         chunks.append(chunk)
@@ -125,7 +127,12 @@ struct RecordReferences: DeferredElements {
     let stream = try? keyspace.stream(source.key)
     let index = stream?.serial == source.serial ? stream?.records : nil
     var cursor = RecordIndex.Cursor()
-    let elements: [RecordList.Element] = ids.map { ($0, index?.location(of: $0, &cursor)) }
+    // The cursor is fast only for ascending IDs.
+    let isDescending = ids.count > 1 && ids[0] > ids[1]
+    var elements: [RecordList.Element] = (isDescending ? ids.reversed() : ids).map {
+      ($0, index?.location(of: $0, &cursor))
+    }
+    if isDescending { elements.reverse() }
     var list = RecordList(elements, source: source)
     list.isSingleRecord = isSingleRecord
     return list

@@ -33,7 +33,11 @@ package struct CommittedTransaction: Sendable {
     (time, payloadBytes) = (try reader.u64(), bytes.byteCount)
     for _ in 0..<(try reader.u32()) {
       let exec = try reader.execHeader()
-      if let exec { steps.append(.exec(count: exec.count, exec.options)) }
+      if let exec {
+        // A command takes at least eight bytes.
+        steps.reserveCapacity(min(exec.count, reader.remaining / 8) + 1)
+        steps.append(.exec(count: exec.count, exec.options))
+      }
       for _ in 0..<(exec?.count ?? 1) { steps.append(.command(try reader.command())) }
     }
     guard reader.remaining == 0 else {

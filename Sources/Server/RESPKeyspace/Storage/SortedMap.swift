@@ -24,11 +24,13 @@ package struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable 
   /// Returns the position of the first element that is not less than `key`, or the end of the last
   /// page.
   private func position(of key: Key) -> (position: Position, isMatch: Bool) {
-    guard let last else { return ((0, 0), false) }
-    if last.key < key { return ((pages.count - 1, pages[pages.count - 1].count), false) }
+    guard let last = pages.last else { return ((0, 0), false) }
+    // Search by position, because passing an element to a closure copies its value.
+    if last[last.count - 1].key < key { return ((pages.count - 1, last.count), false) }
     let page = pages.lowerBound { $0[$0.count - 1].key < key }
-    let offset = pages[page].lowerBound { $0.key < key }
-    return ((page, offset), pages[page][offset].key == key)
+    let elements = pages[page]
+    let offset = elements.indices.lowerBound { elements[$0].key < key }
+    return ((page, offset), !(key < elements[offset].key))
   }
 
   package subscript(key: Key) -> Value? {
@@ -135,8 +137,8 @@ extension [UInt8] {
     let end = Swift.min(count, other.count)
     var i = 0
     while i + 8 <= end,
-      unsafe a.unsafeLoadUnaligned(fromByteOffset: i, as: UInt64.self)
-        == b.unsafeLoadUnaligned(fromByteOffset: i, as: UInt64.self)
+      unsafe a.unsafeLoadUnaligned(fromUncheckedByteOffset: i, as: UInt64.self)
+        == b.unsafeLoadUnaligned(fromUncheckedByteOffset: i, as: UInt64.self)
     { i += 8 }
     while i < end, self[i] == other[i] { i += 1 }
     return i < end ? self[i] < other[i] : count < other.count

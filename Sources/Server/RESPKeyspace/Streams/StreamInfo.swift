@@ -16,6 +16,9 @@ package struct StreamInfo: Hashable, Sendable {
 }
 
 extension Command {
+  private static let streamInfoHelp = help(
+    "XINFO", "CONSUMERS <key> <group>", "GROUPS <key>", "STREAM <key> [FULL [COUNT <count>]]")
+
   /// Parses the arguments of `XINFO`.
   init(streamInfo arguments: inout Arguments) throws(CommandError) {
     let subcommand = arguments.next()
@@ -36,8 +39,7 @@ extension Command {
       info = StreamInfo(
         key: arguments.next(), subject: .consumers(group: try arguments.nextMemberName()))
     case ("help", 0):
-      self = .help(
-        "XINFO", "CONSUMERS <key> <group>", "GROUPS <key>", "STREAM <key> [FULL [COUNT <count>]]")
+      self = Self.streamInfoHelp
       return
     case ("stream", _), ("groups", _), ("consumers", _), ("help", _):
       throw .arity("xinfo", subcommand: name)

@@ -136,7 +136,9 @@ extension Keyspace {
   func execute(_ read: StreamRead, _ budget: inout ReadBudget) throws(CommandError) -> Reply {
     var (found, bytesMax) = ([Reply.Pair](), StreamRead.bodyBytesMax)
     for source in read.sources {
-      guard let stream = try lookups.record(stream(source.key)), budget.bytes > 0 else { continue }
+      // An empty reply must mean that there are no records.
+      guard let stream = try lookups.record(stream(source.key)), budget.bytes > 0 || found.isEmpty
+      else { continue }
       let list: RecordList
       switch source.position {
       case .after(let id):

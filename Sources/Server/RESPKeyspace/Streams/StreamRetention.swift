@@ -85,6 +85,13 @@ package enum RetentionChange: Hashable, Sendable {
 }
 
 extension Command {
+  private static let retentionHelp = {
+    let limits = "[MAXLEN <count>] [MINID <id>] [MAXAGE <seconds>] [MAXBYTES <bytes>]"
+    return help(
+      "XRETENTION", "SET <key> [MKSTREAM] \(limits)", "RESET <key>", "GET <key>",
+      "SETDEFAULT \(limits)", "GETDEFAULT")
+  }()
+
   /// Parses the arguments of `XRETENTION`.
   init(retention arguments: inout Arguments) throws(CommandError) {
     let subcommand = arguments.next()
@@ -107,11 +114,7 @@ extension Command {
       while try policy.consumeLimit(&arguments) {}
       guard arguments.isAtEnd else { throw .syntax }
       self = .write(.setRetention(.setDefault(policy)))
-    case ("help", 0):
-      let limits = "[MAXLEN <count>] [MINID <id>] [MAXAGE <seconds>] [MAXBYTES <bytes>]"
-      self = .help(
-        "XRETENTION", "SET <key> [MKSTREAM] \(limits)", "RESET <key>", "GET <key>",
-        "SETDEFAULT \(limits)", "GETDEFAULT")
+    case ("help", 0): self = Self.retentionHelp
     case ("get", _), ("getdefault", _), ("reset", _), ("set", _), ("help", _):
       throw .arity("xretention", subcommand: name)
     default: throw .unknownSubcommand(subcommand, of: "XRETENTION")

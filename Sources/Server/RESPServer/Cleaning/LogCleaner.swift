@@ -109,7 +109,7 @@ final class LogCleaner: @unchecked Sendable {
     loader.load(step.records.map(\.location)) { [self] result in
       switch result {
       case .success(let bodies): propose(steps, bodies: bodies, in: term, startedAt: start)
-      case .failure(let error): fail(error, isCausedByRecords: error.code == .storage)
+      case .failure(let error): fail(error.cause, isCausedByRecords: error.cause.code == .storage)
       }
     }
   }

@@ -235,7 +235,7 @@ extension ClientState {
   }
 
   private func verifyCredentials(name: [UInt8], password: [UInt8]) throws(CommandError) -> User {
-    switch User(rawValue: String(decoding: name, as: UTF8.self)) {
+    switch User(rawValue: name.shortString) {
     case .default? where options.password.map(password.constantTimeEquals) ?? true: return .default
     case .admin? where options.adminPassword.map(password.constantTimeEquals) ?? false:
       return .admin

@@ -121,9 +121,8 @@ extension ClientFilter.Kind {
 
 extension ClientFilter {
   fileprivate init(_ arguments: inout Arguments, hasAdmin: Bool) throws(CommandError) {
-    func text(_ argument: [UInt8]) -> String { String(decoding: argument, as: UTF8.self) }
     if arguments.remaining == 1 {
-      address = text(arguments.next())
+      address = arguments.next().shortString
       skipsCaller = false
       return
     }
@@ -136,7 +135,7 @@ extension ClientFilter {
       } else if arguments.consumeOption("TYPE") {
         kind = try Kind(arguments.next())
       } else if arguments.consumeOption("USER") {
-        let name = text(arguments.next())
+        let name = arguments.next().shortString
         user = ClientState.User(rawValue: name)
         guard user == .default || user == .admin && hasAdmin else {
           throw CommandError("ERR No such user '\(name)'")
@@ -148,9 +147,9 @@ extension ClientFilter {
         guard seconds > 0 else { throw CommandError("ERR maxage should be greater than 0") }
         ageMin = .seconds(seconds)
       } else if arguments.consumeOption("ADDR") {
-        address = text(arguments.next())
+        address = arguments.next().shortString
       } else if arguments.consumeOption("LADDR") {
-        localAddress = text(arguments.next())
+        localAddress = arguments.next().shortString
       } else if arguments.consumeOption("SKIPME") {
         skipsCaller = arguments.consumeKeyword("YES")
         guard skipsCaller || arguments.consumeKeyword("NO") else { throw .syntax }

@@ -91,9 +91,9 @@ enum RaftCommand {
     case .members:
       .array(
         status.members.map {
-          .array([.integer(Int64($0.id)), .bulk($0.address), .bulk("\($0.suffrage)")])
+          .array([.integer(Int64(bitPattern: $0.id)), .bulk($0.address), .bulk("\($0.suffrage)")])
         })
-    case .leader: status.leader.map { .integer(Int64($0)) } ?? .null
+    case .leader: status.leader.map { .integer(Int64(bitPattern: $0)) } ?? .null
     default: .text(StatusFields(status, storage, readiness, isMemoryFull: isMemoryFull).text)
     }
   }
@@ -108,8 +108,9 @@ extension Arguments {
 
   fileprivate mutating func nextPeerAddress() throws(CommandError) -> PeerAddress {
     let id = try nextNodeID()
-    let address = String(decoding: next(), as: UTF8.self)
-    guard let peer = PeerAddress("\(id)=\(address)") else {
+    let bytes = next()
+    let address = String(decoding: bytes.prefix(512), as: UTF8.self)
+    guard bytes.count <= 512, let peer = PeerAddress("\(id)=\(address)") else {
       throw CommandError(
         "ERR invalid address '\(address)'; expected host:port, such as 10.0.0.4:7001")
     }

@@ -142,6 +142,12 @@ struct ConnectionStateMachine: ~Copyable {
         + client.watches.memoryBytes
   }
 
+  /// The reply whose records are being sent.
+  var streamedReply: StreamedReply? { outbox.awaitedReply }
+  /// The memory of a request or transaction of which only the client can supply the rest.
+  var incompleteBytes: Int {
+    needsInput && !isBusy ? inbox.memoryBytes + (client.transaction?.allocatedBytes ?? 0) : 0
+  }
   var unparsedBytes: Int { inbox.unparsedBytes }
   /// Whether any reply of a finished operation has not been handed to the caller.
   var hasUnsentReplies: Bool { !outbox.isBacklogEmpty || remainder != nil || isEvaluatingReplies }

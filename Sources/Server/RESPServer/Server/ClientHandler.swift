@@ -53,6 +53,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   /// Disconnects a client whose replies wait too long to be evaluated (`Remainder.replies`), even
   /// if it reads, because those replies can keep a copy of the keyspace in memory.
   private var remainderTimer: ClientTimers.Timer?
+  /// Runs while a large request is incomplete; see `checkUploadProgress`.
+  private var uploadTimer: ClientTimers.Timer?
   private var lingerTimer: ClientTimers.Timer?
   /// Whether the connection is about to close, so that no command may block.
   private var isDraining = false
@@ -82,7 +84,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     let high = min(options.memoryBytesMax / 4, 64 << 20)
     return .init(low: high / 4, high: high)
   }
-  /// The timeout of `writeStallTimer` and `remainderTimer`.
+  /// The memory of an incomplete request that a client may keep for any time.
+  private static let idleRequestBytesMax = 64 << 10
+  /// The timeout of `writeStallTimer`, `remainderTimer` and `uploadTimer`.
   private static let slowClientTimeout = Duration.seconds(60)
   /// How long to wait for the client to close the connection after the server half-closes it.
   private static let lingerTimeout = Duration.seconds(2)
@@ -133,11 +137,16 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     poll.take()?.cancel()
     service.timers.cancel(&writeStallTimer)
     service.timers.cancel(&remainderTimer)
+    service.timers.cancel(&uploadTimer)
     service.timers.cancel(&lingerTimer)
     service.timers.cancel(&sampleTimer)
     if connection.isBusy {
       abandonedBytes = connection.operationBytes
       service.clients.chargeAbandoned(abandonedBytes)
+    }
+    // Freeing a list of millions of records takes a millisecond, and all clients can leave at once.
+    if let reply = pausedReply ?? connection.streamedReply {
+      service.turns.enqueue(in: .clients) { withExtendedLifetime(reply) {} }
     }
     connection.channelClosed()
     pin.take()?.release()
@@ -190,6 +199,17 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     }
     service.timers.set(&writeStallTimer, in: .seconds(2)) { [self] in
       checkWriteProgress(since: (bytes, time))
+    }
+  }
+
+  /// Disconnects a client that has stopped within a large request, whose memory other clients need.
+  private func checkUploadProgress(in delay: Duration) {
+    service.timers.set(&uploadTimer, in: delay) { [self] in
+      uploadTimer = nil
+      guard connection.incompleteBytes > Self.idleRequestBytesMax else { return }
+      let rest = lastReadAt + Self.slowClientTimeout - service.host.now
+      guard rest > .zero else { return disconnect("client has stopped sending a large request") }
+      checkUploadProgress(in: rest)
     }
   }
 
@@ -393,19 +413,17 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     }
   }
 
-  private func addPart(of reply: StreamedReply, _ bodies: Result<[Bytes], ReplicatedLogError>) {
+  private func addPart(of reply: StreamedReply, _ bodies: Result<[Bytes], RecordLoader.Failure>) {
     reservedPartBytes = 0
     switch bodies.flatMap(reply.encodePart) {
     case .success(let part): connection.addPart(part.map { .large($0) }, isLast: reply.isComplete)
     case .failure(let error) where !reply.hasStarted:
       // Clients retry after a failover, but not after a failure of the disk.
-      let code = error.code == .stopped ? "UNKNOWNOUTCOME" : "IOERR"
-      let text =
-        "\(code) cannot read stream \(reply.partDescription): \(error.message). Any writes were applied"
+      let code = error.cause.code == .stopped ? "UNKNOWNOUTCOME" : "IOERR"
+      let text = "\(code) \(reply.describe(error)). Any writes were applied"
       connection.addPart([.small(.error(text), .resp2)], isLast: true)
     // The protocol has no way to end a reply early.
-    case .failure(let error):
-      return disconnect("cannot read stream \(reply.partDescription): \(error.message)")
+    case .failure(let error): return disconnect(reply.describe(error))
     }
     process()
   }
@@ -629,6 +647,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
         sampleTimer = nil
         updateMemoryUsage()
       }
+    }
+    if connectionBytes > Self.idleRequestBytesMax, uploadTimer == nil {
+      checkUploadProgress(in: Self.slowClientTimeout)
     }
     let total = connectionBytes + sampledWriteBufferBytes + reservedPartBytes
     let delta = total - chargedBytes

@@ -188,7 +188,9 @@ final class ClientOperation: @unchecked Sendable {
       }
       work = .write(admitted.encodeEntry(at: service.host.wallClockMilliseconds), count: count)
       isSlowWrite = admitted.isSlow
-      if isSlowWrite { service.admission.beginSlowWrite(retry) } else { start() }
+      if isSlowWrite { return service.admission.beginSlowWrite(retry) }
+      // Parsing and encoding a large request take a turn, and so does copying it to the log.
+      if admitted.memoryBytes < 1 << 20 { start() } else { service.turns.run(in: .clients, start) }
     case .wait: service.admission.wait(with: batch, for: self)
     case .check(let limit, let growth):
       // Checks must not repeat forever while other writes move the keyspace across the limit. After

@@ -94,7 +94,7 @@ struct ReplyBuilder {
 extension Reply {
   /// The reply to a read for which the clients' memory budget has no room.
   static let noReplyMemory = Reply.error(
-    "OVERLOADED the node has no memory for the reply, because clients have many unread replies; "
+    "OVERLOADED the node has no memory for the reply, because other clients' requests and replies use it; "
       + "try again")
 
   fileprivate static let dropped = Reply.error(

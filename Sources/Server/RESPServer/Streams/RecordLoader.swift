@@ -12,7 +12,17 @@ import RaftLog
 ///
 /// Use this class only on the event loop.
 final class RecordLoader: @unchecked Sendable {
-  typealias Completion = (Result<[Bytes], ReplicatedLogError>) -> Void
+  typealias Completion = (Result<[Bytes], Failure>) -> Void
+
+  struct Failure: Error {
+    let cause: ReplicatedLogError
+    /// The entries that are known to be unreadable.
+    let entries: Range<LogIndex>
+
+    init(_ cause: ReplicatedLogError, at index: LogIndex) {
+      (self.cause, entries) = (cause, index..<max(index + 1, cause.firstIndex ?? 0))
+    }
+  }
 
   private final class Load: @unchecked Sendable {
     let locations: [RecordLocation]
@@ -73,8 +83,9 @@ final class RecordLoader: @unchecked Sendable {
       while next < missing.endIndex, locations[missing[next]].index < page.indices.upperBound {
         let i = missing[next]
         guard let body = page.body(at: locations[i]) else {
-          let message = "entry \(locations[i].index) does not hold the stream record"
-          load.completion(.failure(ReplicatedLogError(.storage, message)))
+          let index = locations[i].index
+          let error = ReplicatedLogError(.storage, "entry \(index) does not hold the stream record")
+          load.completion(.failure(Failure(error, at: index)))
           return true
         }
         bodies[i] = body
@@ -119,7 +130,7 @@ final class RecordLoader: @unchecked Sendable {
     readCount += 1
     let (host, start, committed) = (runtime.host, runtime.host.now, runtime.commitIndex)
     runtime.readEntries(from: first, through: last) { [self] result in
-      let page = result.map { PageCache.Page($0, from: first) }
+      let page = result.map { PageCache.Page($0, from: first) }.mapError { Failure($0, at: first) }
       host.execute { [self] in
         guard first + Self.recentEntries < committed, runtime.commitIndex > committed else {
           return didRead(page, for: load)
@@ -130,7 +141,7 @@ final class RecordLoader: @unchecked Sendable {
     }
   }
 
-  private func didRead(_ result: Result<PageCache.Page, ReplicatedLogError>, for load: Load) {
+  private func didRead(_ result: Result<PageCache.Page, Failure>, for load: Load) {
     readCount -= 1
     switch result {
     case .success(let page):

@@ -60,12 +60,17 @@ final class StreamedReply: @unchecked Sendable {
     return partBodyBytes + 64 * part.count + 64
   }
 
-  /// The IDs of the prepared part, for error messages.
-  var partDescription: String {
-    guard let first = part.first?.record.id, let last = part.last?.record.id else {
-      return "records"
+  /// Describes the failure to load or encode the prepared part. An operator may delete the records
+  /// that this names, so it names only the first run of unreadable records of one stream.
+  func describe(_ failure: RecordLoader.Failure) -> String {
+    func isUnreadable(_ item: (offset: Int, record: RecordList.Element)) -> Bool {
+      item.record.location.map { failure.entries.contains($0.index) } ?? false
     }
-    return first == last ? "record \(first)" : "records \(first) to \(last)"
+    let rest = part.drop { !isUnreadable($0) }
+    let ids = rest.prefix { isUnreadable($0) && $0.offset == rest.first?.offset }.map(\.record.id)
+    var records = ids.first.map { "record \($0)" } ?? "records"
+    if ids.count > 1 { records = "records \(ids[0]) to \(ids[ids.count - 1])" }
+    return "cannot read stream \(records): \(failure.cause.message)"
   }
 
   private var isPartFull: Bool {
@@ -82,7 +87,7 @@ final class StreamedReply: @unchecked Sendable {
   }
 
   /// Encodes the prepared part in one or more pieces, given the result of `loadPart`.
-  func encodePart(bodies: [Bytes]) -> Result<[Bytes], ReplicatedLogError> {
+  func encodePart(bodies: [Bytes]) -> Result<[Bytes], RecordLoader.Failure> {
     var writer = ByteWriter(capacity: min(preparePart(), 2 * Self.partBytes))
     var pieces: [Bytes] = []
     let records = exchange(&part, with: [])
@@ -104,7 +109,7 @@ final class StreamedReply: @unchecked Sendable {
         try writer.writeFields(of: bodies[nextBody], after: &pieces)
       } catch {
         let message = "record \(id) in entry \(location.index) is malformed: \(error)"
-        return .failure(ReplicatedLogError(.storage, message))
+        return .failure(.init(ReplicatedLogError(.storage, message), at: location.index))
       }
       nextBody += 1
     }

@@ -77,6 +77,10 @@ void raftlog_use_one_malloc_arena(void);
 /// later call. Does nothing without glibc.
 void raftlog_disable_fast_bins(void);
 
+/// Makes malloc keep up to 64 MiB of free memory in each arena for blocks of up to 32 MiB. glibc moves
+/// to these limits by itself only after it has freed such a block. Does nothing without glibc.
+void raftlog_reuse_large_blocks(void);
+
 /// Returns the heap's free pages to the system. Does nothing without glibc.
 void raftlog_trim_heap(void);
 

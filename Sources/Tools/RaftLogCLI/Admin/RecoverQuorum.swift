@@ -78,7 +78,9 @@ struct RecoverQuorum: RaftlogCommand {
   private var target: String? { into.map { FilePath($0).lexicallyNormalized().string } }
 
   func validate() throws {
-    if id == 0 { throw ValidationError("--id must be at least 1.") }
+    if let id, id == 0 || id > Int64.max {
+      throw ValidationError("--id must be at least 1 and below 2^63.")
+    }
     if let address, PeerAddress.hostAndPort(address) == nil {
       throw ValidationError("--address must be HOST:PORT, such as 10.0.0.2:7001.")
     }

@@ -74,7 +74,9 @@ struct RestoreCommand: RaftlogCommand {
         "--to-time must be an RFC 3339 time with a zone, such as 2026-03-01T14:30:00Z or "
           + "2026-03-01T15:30:00.250+01:00.")
     }
-    if id == 0 { throw ValidationError("--id must be at least 1.") }
+    if id == 0 || id > Int64.max {
+      throw ValidationError("--id must be at least 1 and below 2^63.")
+    }
     if PeerAddress.hostAndPort(address) == nil {
       throw ValidationError("--address must be HOST:PORT, such as 10.0.0.2:7001.")
     }

@@ -39,6 +39,9 @@ struct MemoryPlan {
     ]
     systemBytes = limits.map(\.bytes).min()!
     availableBytes = max(limits.map { $0.bytes - $0.unusable }.min()! - Self.fixedBytes, 24 << 20)
+    // The event loop copies a large request several times, and a copy to new pages takes ten times as
+    // long.
+    if availableBytes >= 2 << 30 { raftlog_reuse_large_blocks() }
   }
 
   /// The default of `--maxmemory`.

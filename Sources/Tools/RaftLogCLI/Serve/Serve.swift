@@ -42,7 +42,7 @@ struct Serve: ParsableCommand {
       let input = try StandardInput()
       // Install the handler before any other thread starts, so that all threads inherit the signal
       // mask.
-      _ = InterruptHandler(stopping: input)
+      let interrupts = InterruptHandler(stopping: input)
       let sources = try SettingsReader(options)
       log = try ServeLog(sources)
       var settings = try ServeSettings(sources, memory: memory)
@@ -54,7 +54,7 @@ struct Serve: ParsableCommand {
         logger.warning("ignoring unknown environment variable", metadata: ["name": "\(name)"])
       }
       let session = try ServeSession(settings, input, logger, proposesInput: stdin)
-      try session.run()
+      try session.run(interrupts)
       return .clean
     } reportingWith: {
       log.writeFatalError($0)

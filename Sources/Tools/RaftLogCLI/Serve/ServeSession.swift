@@ -85,7 +85,7 @@ struct ServeSession: Sendable {
   }
 
   /// Runs until a termination signal arrives or the node stops.
-  func run() throws {
+  func run(_ interrupts: InterruptHandler) throws {
     defer { host.messageQueue?.flushBlocking() }
     let monitoring = server.map { _ in Task.detached { await memoryMonitor.run() } }
     defer { monitoring?.cancel() }
@@ -113,6 +113,9 @@ struct ServeSession: Sendable {
       }
     }
     input.waitUntilStopped()
+    if let signal = interrupts.signal {
+      host.logger.notice("stopping after a signal", metadata: ["signal": "\(signal)"])
+    }
     binding.cancel()
     if let server { server.stop() } else { node.stop() }
     let outcome = Result { try blocking { try await serving.value } }

@@ -49,8 +49,10 @@ struct ServeSettings {
     // bootstrap a separate cluster.
     let isAlone = ["id", "peers", "join", "listen"].allSatisfy { sources[$0] == nil }
     let id = isAlone ? "1" : try sources.required("id")
-    guard let number = NodeID(id), number > 0 else {
-      throw CommandFailure(.usage, "id: invalid node ID '\(id)'; use a positive integer")
+    // Replies and commands carry IDs as Redis integers, which are signed.
+    guard let number = NodeID(id), number > 0, number <= Int64.max else {
+      throw CommandFailure(
+        .usage, "id: invalid node ID '\(id)'; use a positive integer below 2^63")
     }
     self.id = number
     path = try sources.required("data")
