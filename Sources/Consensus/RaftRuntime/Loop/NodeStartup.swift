@@ -312,7 +312,7 @@ final class NodeStartup: @unchecked Sendable {
         let request = node.engine.readRequest(from: applied + 1)
       {
         let batches = try io.readForApply(.disk(request), bytesMax: 1 << 20)
-        options.willApply?(batches)
+        options.node.willApply?(batches)
         applied = try applier.apply(batches).index
       }
       return applied
