@@ -100,6 +100,18 @@ import Testing
     #expect(message.contains("does not know the field `\(path)`"))
   }
 
+  @Test func unknownFieldIsNotMistakenForAFieldAtAnotherLevel() throws {
+    struct Inner: Codable { var x: Int? }
+    struct Outer: Codable {
+      var a: Inner
+      var n = 5
+      init(from decoder: any Decoder) throws {
+        a = try decoder.container(keyedBy: CodingKeys.self).decode(Inner.self, forKey: .a)
+      }
+    }
+    #expect(failure(Outer.self, #"{"a":{"n":5}}"#)?.contains("`a.n`") == true)
+  }
+
   @Test func consumerCanIgnoreUnknownFields() throws {
     let codec = LogCodec.json(Item.self, ignoringUnknownFields: true)
     #expect(try codec.decode(Bytes(#"{"name":"a","new":[{}]}"#)) == Item(name: "a"))
