@@ -90,7 +90,7 @@ package final class PeerLink: @unchecked Sendable {
     pendingBytes += bytes
     needsFlush = true
     if isWhole {
-      channel.write(frame).whenComplete { [self] _ in pendingBytes -= bytes }
+      channel.write(frame).whenComplete { [self] _ in didWrite(bytes, to: channel) }
       return true
     }
     let isWriting = !unsent.isEmpty
@@ -110,7 +110,7 @@ package final class PeerLink: @unchecked Sendable {
     }
     let (bytes, isLast) = (piece.readableBytes, unsent.isEmpty)
     channel.write(piece).whenComplete { [self] result in
-      pendingBytes -= bytes
+      didWrite(bytes, to: channel)
       // A failed write closes the channel.
       guard !isLast, case .success = result else { return }
       loop.execute { [self] in
@@ -119,6 +119,11 @@ package final class PeerLink: @unchecked Sendable {
         channel.flush()
       }
     }
+  }
+
+  /// Writes to a closed connection can complete after the next one has opened.
+  private func didWrite(_ bytes: Int, to channel: any Channel) {
+    if isCurrent(channel) { pendingBytes -= bytes }
   }
 
   /// Repeats the handshake with the node's current identity.
