@@ -65,6 +65,11 @@ def remove(reply, *names):
             del reply[position : position + 2]
 
 
+def normalize_lag(group):
+    """Redis reports a negative lag where raftlog reports an unknown one."""
+    replace(group, "lag", lambda lag: "_" if lag.startswith(("_", ":-")) else lag)
+
+
 def normalize(command, reply):
     """Replaces the parts of a reply that depend on the clock or on the implementation."""
     name = name_of(command)
@@ -86,6 +91,9 @@ def normalize(command, reply):
     if name == "XPENDING" and len(command) > 3:
         for entry in reply[1:]:
             entry[3] = Time(entry[3])
+    if name == "XINFO GROUPS":
+        for group in reply[1:]:
+            normalize_lag(group)
     if name == "XINFO CONSUMERS":
         for consumer in reply[1:]:
             replace(consumer, "idle", Time)
@@ -97,6 +105,7 @@ def normalize(command, reply):
         remove(reply, "iids-tracked", "iids-added", "iids-duplicates")
         for group in fields(reply)["$groups"][1:] if len(command) > 3 else []:
             remove(group, "nacked-count")
+            normalize_lag(group)
             for entry in fields(group)["$pending"][1:]:
                 entry[3] = Time(entry[3])
             for consumer in fields(group)["$consumers"][1:]:

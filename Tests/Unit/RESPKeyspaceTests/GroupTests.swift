@@ -114,6 +114,12 @@ import Testing
     }
   }
 
+  @Test mutating func lagIsUnknownIfTheCountersContradictEachOther() {
+    for line in ["XREADGROUP GROUP g a STREAMS s >", "XTRIM s MAXLEN 1"] { _ = shell.run(line) }
+    #expect(shell.run("XSETID s 3 ENTRIESADDED 1") == "+OK")
+    #expect(shell.run("XINFO GROUPS s").hasSuffix("lag $-1"))
+  }
+
   @Test mutating func lastIDCannotBeSetBelowADeletedRecord() {
     _ = shell.run("XDEL s 3")
     #expect(shell.run("XSETID s 2").contains("max_deleted_entry_id"))

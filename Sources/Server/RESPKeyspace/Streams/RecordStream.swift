@@ -179,6 +179,8 @@ struct RecordStream: Sendable {
     if addedCount == 0 || records.count == 0 { return 0 }
     if max(group.lastID, maxDeletedID) < firstID { return Int64(records.count) }
     let read = hasGap(from: group.lastID) ? nil : group.readCount
-    return (read ?? addedCount(through: group.lastID)).map { addedCount &- $0 }
+    let lag = (read ?? addedCount(through: group.lastID)).map { addedCount &- $0 }
+    // `XSETID` and `ENTRIESREAD` can set counters that contradict each other.
+    return lag.flatMap { $0 < 0 ? nil : $0 }
   }
 }
