@@ -11,8 +11,6 @@ package import RaftNode
 package final class NodeHandle: Sendable {
   /// The least time that a leadership transfer waits for a new leader after this node steps down.
   private static let successorTimeout = Duration.seconds(5)
-  /// How long `readEntries` waits for an entry that is being repaired or has not arrived yet.
-  private static let entryTimeout = Duration.seconds(10)
 
   package let leaderTimeout: Duration
   package let host: any NodeHost
@@ -218,23 +216,16 @@ package final class NodeHandle: Sendable {
   /// Reads a page of committed entries that starts at `first`. It may end before `last`, or after
   /// it if further entries had to be read anyway. Call this on the event loop.
   ///
-  /// `reply` runs exactly once. After a success, it runs on the reader lane. After a failure, whose
-  /// code is `trimmed`, `storage` or `stopped`, it may run before this method returns.
+  /// `reply` runs exactly once. After a success, it runs on the reader lane. After a failure, it may
+  /// run before this method returns. The read does not wait for an entry that is being repaired or
+  /// has not arrived yet, but fails with `notLeader`.
   package func readEntries(
     from first: LogIndex, through last: LogIndex,
     _ reply: @escaping @Sendable (Result<CommittedPage, ReplicatedLogError>) -> Void
   ) {
-    let promise = Reply<CommittedPage> { result in
-      reply(
-        result.mapError {
-          [.trimmed, .storage, .stopped].contains($0.code)
-            ? $0 : ReplicatedLogError(.storage, "cannot read entry \(first): \($0.message)")
-        })
-    }
+    let promise = Reply<CommittedPage>(onCompletion: reply)
     loop.subscriptions.requestPage(
-      .init(
-        index: first, last: .max, deadline: host.now + Self.entryTimeout, reply: promise,
-        wanted: last),
+      .init(index: first, last: .max, deadline: host.now, reply: promise, wanted: last),
       context: loop)
   }
 

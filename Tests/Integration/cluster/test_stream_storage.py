@@ -3,6 +3,8 @@
 import contextlib
 import functools
 import random
+import re
+import select
 
 import pytest
 import redis
@@ -166,6 +168,25 @@ def test_corrupt_record_is_repaired_when_it_is_read(cluster, role):
     check(node, "s", range(1, last + 1))
     cluster.wait_until(lambda: node.metric("raftlog_repaired_files_total") == 1, "the repair")
     cluster.stop_and_verify()
+
+
+def test_readers_of_a_record_without_an_intact_copy_do_not_delay_other_reads(cluster):
+    cluster.start("--scrub-every", "off")
+    leader = cluster.leader()
+    append(leader, "s", count(24 * MIB))
+    append(leader, "other", 3)
+    cluster.converge()
+    for node in cluster:
+        corrupt(node, "s", 5)
+    with contextlib.ExitStack() as stack:
+        readers = [stack.enter_context(Connection(leader.client_port)) for _ in range(20)]
+        for reader in readers:
+            reader.send(encode(b"XRANGE", b"s", b"5", b"5"))
+        cluster.wait_until(lambda: leader.metric("raftlog_corrupt_files_total"), "the detection")
+        check(leader, "other", [1, 2, 3])
+        assert not select.select([reader.socket for reader in readers], [], [], 0)[0]
+        for reader in readers:
+            assert re.match(b"-IOERR .* record 5-0: .*checksum mismatch", reader.read_reply())
 
 
 def test_single_node_reports_a_corrupt_record(cluster):

@@ -12,11 +12,14 @@ final class CommitSubscriptions: @unchecked Sendable {
     let index: LogIndex
     /// The last index to include in the page.
     let last: LogIndex
-    /// The time at which to stop waiting for the first entry, or `nil` to wait indefinitely.
+    /// The time at which to stop waiting for the first entry, or `nil` to wait indefinitely. A
+    /// request gets one attempt even after that time.
     let deadline: Duration?
     let reply: Reply<CommittedPage>
     /// The last index that the caller needs. Later entries are included only if that is cheap.
     var wanted = LogIndex.max
+
+    func isOverdue(at now: Duration) -> Bool { deadline.map { $0 <= now } ?? false }
   }
 
   private static let pageBytesMax = 1 << 20
@@ -42,12 +45,12 @@ final class CommitSubscriptions: @unchecked Sendable {
   func requestPage(_ request: Request, context: some NodeContext) {
     let (index, reply) = (request.index, request.reply)
     guard !context.stage.isStopped else { return reply.fail(.stopped) }
-    guard let member = context.stage.member else { return awaitingCommit.append(request) }
+    guard let member = context.stage.member else { return awaitCommit(request) }
     let (first, last) = (member.node.firstIndex, min(request.last, member.applyScheduler.target))
     guard index >= first else { return reply.fail(.trimmed(index, firstIndex: first)) }
     guard index <= last,
       let source = member.node.entries(from: index, through: last, bytesMax: Self.pageBytesMax)
-    else { return awaitingCommit.append(request) }
+    else { return awaitCommit(request) }
     if request.deadline != nil {
       guard !isReaderStalled else { return reply.fail(.readerStalled) }
       // The lane works in order. A completed reply must not keep its page in memory.
@@ -67,6 +70,11 @@ final class CommitSubscriptions: @unchecked Sendable {
         if !isScheduled { reply.fail(.stopped) }
       }
     }
+  }
+
+  private func awaitCommit(_ request: Request) {
+    guard !request.isOverdue(at: host.now) else { return request.reply.fail(.notReplicating) }
+    awaitingCommit.append(request)
   }
 
   /// Serves the requests whose entries are now committed, and drops cancelled requests.
@@ -90,6 +98,10 @@ final class CommitSubscriptions: @unchecked Sendable {
     if member.node.isSoleMember, member.node.isKnownCorrupt(request.index) {
       return request.reply.fail(ReplicatedLogError(.storage, "\(error)"))
     }
+    guard !request.isOverdue(at: host.now) else {
+      let message = "\(error); no peer has supplied an intact copy yet"
+      return request.reply.fail(ReplicatedLogError(.notLeader, message))
+    }
     awaitingRetry.append(request)
     guard awaitingRetry.count == 1 else { return }
     host.execute(at: host.now + Self.retryDelay) { [self] in
@@ -101,8 +113,7 @@ final class CommitSubscriptions: @unchecked Sendable {
 
   /// Fails the waiting requests whose deadline has passed. Call this periodically.
   func expireRequests(at now: Duration) {
-    for request in awaitingCommit + awaitingRetry where request.deadline.map({ $0 <= now }) ?? false
-    {
+    for request in awaitingCommit where request.isOverdue(at: now) {
       request.reply.fail(.notReplicating)
     }
   }

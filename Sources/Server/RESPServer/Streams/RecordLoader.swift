@@ -10,6 +10,9 @@ import RaftLog
 /// shares that lane. A read of old entries that overlaps with a commit is delayed by twice its
 /// duration, which leaves CPU time and disk bandwidth to the writers.
 ///
+/// Loads take turns, one read each, so neither a long load nor one that waits for a repair delays
+/// the others.
+///
 /// Use this class only on the event loop.
 final class RecordLoader: @unchecked Sendable {
   typealias Completion = (Result<[Bytes], Failure>) -> Void
@@ -31,6 +34,8 @@ final class RecordLoader: @unchecked Sendable {
     var missing: ArraySlice<Int>
     let completion: Completion
     var isWanted = { true }
+    /// When the reads of the next missing body began to fail.
+    var failingSince: Duration?
 
     init(_ locations: [RecordLocation], _ completion: @escaping Completion) {
       (self.locations, self.completion) = (locations, completion)
@@ -49,6 +54,9 @@ final class RecordLoader: @unchecked Sendable {
   /// The number of committed entries whose reads are never delayed.
   private static let recentEntries: LogIndex = 1000
   private static let delayMax = Duration.milliseconds(5)
+  /// How long a load waits for an entry that is being repaired or has not arrived yet.
+  private static let entryTimeout = Duration.seconds(10)
+  private static let retryDelay = Duration.milliseconds(100)
   /// One read continues across this many entries without a needed record.
   private static let gapMax: LogIndex = 16
 
@@ -146,10 +154,25 @@ final class RecordLoader: @unchecked Sendable {
     switch result {
     case .success(let page):
       cache.insert(page)
-      // Continue this load first, so that few loads hold bodies at a time.
-      if !advance(load) { queue.prepend(load) }
-    case .failure(let error): load.completion(.failure(error))
+      load.failingSince = nil
+      if !advance(load) { queue.append(load) }
+    case .failure(let failure): retry(load, after: failure)
     }
     startReads()
+  }
+
+  private func retry(_ load: Load, after failure: Failure) {
+    let (host, cause) = (runtime.host, failure.cause)
+    guard cause.code == .notLeader else { return load.completion(.failure(failure)) }
+    let start = load.failingSince ?? host.now
+    guard cause.unreadiness == nil, host.now < start + Self.entryTimeout else {
+      let error = ReplicatedLogError(.storage, cause.message)
+      return load.completion(.failure(Failure(error, at: failure.entries.lowerBound)))
+    }
+    load.failingSince = start
+    host.execute(at: host.now + Self.retryDelay) { [self] in
+      queue.append(load)
+      startReads()
+    }
   }
 }

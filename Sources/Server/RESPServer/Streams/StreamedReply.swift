@@ -70,7 +70,12 @@ final class StreamedReply: @unchecked Sendable {
     let ids = rest.prefix { isUnreadable($0) && $0.offset == rest.first?.offset }.map(\.record.id)
     var records = ids.first.map { "record \($0)" } ?? "records"
     if ids.count > 1 { records = "records \(ids[0]) to \(ids[ids.count - 1])" }
-    return "cannot read stream \(records): \(failure.cause.message)"
+    // Records can move to newer entries while a reply waits for a slow client.
+    let reason =
+      failure.cause.code == .trimmed
+      ? "the log no longer holds them at entry \(failure.entries.lowerBound); read them again, "
+        + "and if that fails too, they are lost" : failure.cause.message
+    return "cannot read stream \(records): \(reason)"
   }
 
   private var isPartFull: Bool {
