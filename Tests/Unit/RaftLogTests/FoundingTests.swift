@@ -62,10 +62,13 @@ import Testing
     return error
   }
 
-  private func expectRefusal(by node: NodeID, in cluster: DatabaseCluster) {
+  private func expectRefusal(
+    by node: NodeID, in cluster: DatabaseCluster,
+    advice: String = "start one node on it with an empty data directory"
+  ) {
     let error = failure(of: node, in: cluster) as? NodeError
     #expect(error?.code == .foreignDatabase)
-    #expect(error?.message.contains("start one node on it with an empty data directory") == true)
+    #expect(error?.message.contains(advice) == true)
   }
 
   // MARK: State in memory
@@ -333,7 +336,7 @@ import Testing
     // The founder has lost its data directory, and joins under a new ID with its old database.
     cluster.kill(1)
     try cluster.join(3)
-    expectRefusal(by: 3, in: cluster)
+    expectRefusal(by: 3, in: cluster, advice: "a node that joins or has other founders needs an")
     #expect(founder.sum == 1001)
   }
 
