@@ -202,7 +202,9 @@ package struct Keyspace: Sendable {
   /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.
   mutating func removeAll() {
     guard !items.isEmpty else { return }
-    if count < DeletionHistory.slotCount {
+    if count < DeletionHistory.slotCount,
+      keysBySerial.elements.reduce(0, { $0 + $1.1.count }) < DeletionHistory.flushedKeyBytesMax
+    {
       for (_, key) in keysBySerial.elements { deletions.record(key, at: version) }
     } else {
       deletions.recordAll(at: version)

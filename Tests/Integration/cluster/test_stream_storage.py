@@ -194,7 +194,7 @@ def test_single_node_reports_a_corrupt_record(cluster):
     node, last = cluster[1], count(24 * MIB)
     append(node, "s", last)
     corrupt(node, "s", 5)
-    with pytest.raises(redis.ResponseError, match="^IOERR .* record 5-0: .*checksum mismatch"):
+    with pytest.raises(redis.ResponseError, match="^IOERR .* records? 5-0.*checksum mismatch"):
         node.call("XRANGE", "s", 5, 10)
     assert node.metric("raftlog_corrupt_files_total") == 1
     node.call("XTRIM", "s", "MINID", 100)

@@ -104,7 +104,7 @@ import Testing
     options.session = RequestNumber(session: 1, number: 1)
     let request = Request.exec([Shell.arguments("GET k")], options)
     let replies = try shell.apply(Array(repeating: request, count: 7))
-    #expect(replies.map { $0.hasPrefix("-REPLYDROPPED") }.firstIndex(of: true) == 5)
+    #expect(replies.map { $0.hasPrefix("-REPLYDROPPED") }.firstIndex(of: true) == 4)
     #expect(try shell.apply([request])[0].hasPrefix("*1 $300000 "))
   }
 

@@ -211,7 +211,7 @@ extension [UInt8] {
   package func matchesKeyword(_ keyword: String) -> Bool { rawSpan.matchesKeyword(keyword) }
 
   /// The start of the bytes as text, for an error message.
-  var quoted: String { String(decoding: prefix(1024), as: UTF8.self) }
+  var quoted: String { String(decoding: prefix(128), as: UTF8.self) }
 
   /// The bytes as a string, cut off at a length that no known name or IP address has.
   ///

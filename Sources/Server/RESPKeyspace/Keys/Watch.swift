@@ -20,6 +20,8 @@ package struct Watch: Hashable, Sendable {
 /// another key, but only if that key does not exist.
 struct DeletionHistory: Sendable {
   static let slotCount = 8192
+  /// Bounds the time for which a flush hashes keys.
+  static let flushedKeyBytesMax = 4 << 20
 
   /// The version of the last deletion in each slot. Empty until the first deletion.
   var slots: [LogIndex] = []

@@ -128,11 +128,10 @@ struct RecordReferences: DeferredElements {
     let index = stream?.serial == source.serial ? stream?.records : nil
     var cursor = RecordIndex.Cursor()
     // The cursor is fast only for ascending IDs.
-    let isDescending = ids.count > 1 && ids[0] > ids[1]
-    var elements: [RecordList.Element] = (isDescending ? ids.reversed() : ids).map {
-      ($0, index?.location(of: $0, &cursor))
+    var elements: [RecordList.Element] = ids.map { ($0, nil) }
+    for i in ids.indices.sorted(by: { ids[$0] < ids[$1] }) {
+      elements[i].location = index?.location(of: ids[i], &cursor)
     }
-    if isDescending { elements.reverse() }
     var list = RecordList(elements, source: source)
     list.isSingleRecord = isSingleRecord
     return list

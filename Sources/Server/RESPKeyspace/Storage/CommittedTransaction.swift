@@ -212,7 +212,9 @@ private struct TransactionRun {
     guard isAwaited else { return .null }
     // A retry changes nothing, but looks up every record of its reply.
     if isRetry {
-      guard retriedBytes < SessionTable<Reply>.replyBytesMax else {
+      guard
+        retriedBytes == 0 || retriedBytes + reply.estimatedSize <= SessionTable<Reply>.replyBytesMax
+      else {
         return .error(
           "REPLYDROPPED the request was executed, but the stored replies of its pipeline exceed "
             + "\(SessionTable<Reply>.replyBytesMax) bytes; retry it separately")

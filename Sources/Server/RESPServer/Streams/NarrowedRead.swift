@@ -25,6 +25,11 @@ final class NarrowedRead: Sendable {
     else { return nil }
     let kept = select(read)
     guard (1..<read.sources.count).contains(kept.count) else { return nil }
+    // `complete` tells the results apart by key, so it cannot match a key that is read in both ways.
+    let pendingKeys = Set(kept.filter { $0.position != .undelivered }.map(\.key))
+    if kept.contains(where: { $0.position == .undelivered && pendingKeys.contains($0.key) }) {
+      return nil
+    }
     var narrowed = Array(arguments.dropLast(2 * read.sources.count)) + kept.map(\.key)
     for source in kept {
       let id = if case .after(let id) = source.position { id.description } else { ">" }
