@@ -57,6 +57,16 @@ import Testing
     try expectRoundTrip([[Int128.max, nil], nil, [nil]])
   }
 
+  @Test func encodingErrorOmitsTheValue() {
+    struct Tree: Codable {
+      var secret = "password"
+      var children: [Tree] = []
+    }
+    let tree = (0..<300).reduce(Tree()) { child, _ in Tree(children: [child]) }
+    let text = "\(Result { try LogCodec.json(Tree.self).encode(tree) })"
+    #expect(text.hasPrefix("failure") && !text.contains("password"))
+  }
+
   @Test func relativeURLIsRefused() throws {
     struct Links: Codable, Equatable { var visited: Set<URL> }
     let url = try #require(URL(string: "a", relativeTo: URL(string: "https://example.com/")))

@@ -12,7 +12,13 @@ struct JSONCoder<Value: Codable>: Sendable {
   init() { encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes] }
 
   func encode(_ value: Value) throws -> Data {
-    let text = try encoder.encode(value)
+    let text: Data
+    do {
+      text = try encoder.encode(value)
+    } catch EncodingError.invalidValue(let invalid, let context) {
+      // The error gets logged, and the invalid value can be the application's entire state.
+      throw EncodingError.invalidValue(type(of: invalid), context)
+    }
     // `JSONEncoder` writes `Decimal.nan` as a bare word, which no program could read again.
     if text.contains(word: 0x4E_614E), (try? decoder.decode(AnyValue.self, from: text)) == nil {
       let message = "a Decimal is NaN, which JSON cannot store; check for a division by zero"
