@@ -325,6 +325,27 @@ import Testing
     #expect(founder.sum == 1000 && founder.lastCheckpoint() == nil)
   }
 
+  @Test func failedAdoptionAdvisesKeepingTheDatabase() throws {
+    let founder = Database(bug: .omitsCheckpoint)
+    founder.committed.withLock { $0 = Self.existing }
+    let error = failure(of: 1, in: try makeCluster(founder)) as? NodeError
+    let message = try #require(error?.message)
+    #expect(message.contains("the same database") && !message.contains("empty one"))
+    #expect(founder.sum == 1000)
+  }
+
+  @Test func localReadFailsSoonOnANodeThatWasNotAdded() async throws {
+    let cluster = try makeCluster(database(), Database())
+    try cluster.perform(1)
+    try cluster.join(2)
+    let start = cluster.now
+    let error = await #expect(throws: ReplicatedLogError.self) {
+      try await cluster.run { try await cluster[2].read(consistency: .local) { $0.sum } }
+    }
+    #expect(error?.code == .notLeader)
+    #expect(cluster.now - start <= cluster[2].configuration.requestTimeout + .seconds(5))
+  }
+
   @Test func joinerWithDataIsRefusedUntouched() throws {
     let (founder, joiner) = (database(), database())
     let cluster = try makeCluster(founder, joiner, founder)

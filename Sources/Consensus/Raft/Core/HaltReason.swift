@@ -61,7 +61,7 @@ extension HaltReason: CustomStringConvertible {
       "storage failed: \(detail). Pending writes were not acknowledged; check the device, then "
         + "restart the node"
     case .stateMachine(let detail):
-      "the state machine failed: \(detail). The log is intact; fix the state machine, then "
+      "the state machine failed: \(detail). The log is intact; correct the cause, then "
         + "restart the node"
     case .closed: "the node was stopped"
     case .twoLeaders(let term, let first, let second):

@@ -86,7 +86,8 @@ final class StateMachineDispatcher: Sendable {
 
   private func complete(_ readers: [AnyReadWaiter], at index: LogIndex) {
     guard waiters.admit(readers, areLocal: false) else { return }
-    loop.stage.member?.applyScheduler.expedite(through: index)
+    // The applier may make a read wait for entry 1. The wait must end if that entry cannot arrive.
+    loop.stage.member?.applyScheduler.expedite(through: max(index, 1))
     let isScheduled = host.execute(on: .stateMachine) { [self] in
       unsafe applier.read(readers, at: index, since: host.now)
     }

@@ -76,7 +76,8 @@ public struct Checkpoint: Sendable {
     } catch let error as FormatError {
       throw StateError(
         description: "a checkpoint row is corrupt (\(error.message)); store the values as binary "
-          + "data, and start this node with an empty database")
+          + "data. A node that still has its log can then start with an empty database; keep this "
+          + "one until it has")
     }
   }
 }

@@ -56,6 +56,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private var ownershipChecks = 3
   /// Whether the database was empty at startup, and this node has not written to it yet.
   private var wasEmpty = false
+  /// False while a sole founder adopts the database, which is then the only copy of its data.
+  private var hasLog = false
 
   package init(
     _ machine: Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
@@ -135,7 +137,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   package func open(group: UID, incarnation: UID, snapshot: () throws -> OpenedSnapshot?)
     throws -> LogIndex
   {
-    self.group = group
+    (self.group, hasLog) = (group, true)
     // A power failure can undo every transaction since the adoption. The snapshot descends from that
     // database, so restoring it loses nothing.
     func isAdoptedDatabase() throws -> Bool {
@@ -219,7 +221,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     checkpointIndex = index
     if unverifiedTransactions > 0 {
       unverifiedTransactions -= 1
-      guard try loadCheckpoint()?.index == index else { throw Self.checkpointNotSaved }
+      guard try loadCheckpoint()?.index == index else { throw checkpointNotSaved }
     }
     let finished = exchange(&pending, with: Pending())
     if let observer {
@@ -251,7 +253,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     guard try loadCheckpoint()?.index == index, control.version == version else {
       control.version = version
       throw StateError(
-        description: "migrate(to:checkpoint:) did not save its checkpoint; \(Self.rebuildRemedy)")
+        description: "migrate(to:checkpoint:) did not save its checkpoint; \(rebuildRemedy)")
     }
   }
 
@@ -274,7 +276,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     }
     try batch.validate(outputs)
     guard let changes = transaction.withLock({ $0.take()?.changes }) else {
-      throw Self.checkpointNotSaved
+      throw checkpointNotSaved
     }
     keys.update(changes)
     return outputs
@@ -295,16 +297,21 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     }
   }
 
-  private static var checkpointNotSaved: StateError {
+  private var checkpointNotSaved: StateError {
     StateError(
       description: "apply did not save its checkpoint; insert or replace the rows of "
         + "batch.checkpoint(outputs) in every transaction, even if the batch is empty; "
         + rebuildRemedy)
   }
 
-  private static var rebuildRemedy: String {
-    "the database has changes that its checkpoint does not cover, so correct the program and start "
-      + "this node with an empty database, which it fills from its snapshot and log"
+  private var rebuildRemedy: String {
+    guard hasLog else {
+      return
+        "correct the program, and start it on the same database, whose data exists nowhere else"
+    }
+    return "the database has changes that its checkpoint does not cover, so correct the program, "
+      + "move the database aside, and start this node with an empty one, which it fills from its "
+      + "snapshot and log"
   }
 
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }

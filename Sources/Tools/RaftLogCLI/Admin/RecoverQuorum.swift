@@ -135,7 +135,8 @@ struct RecoverQuorum: RaftlogCommand {
     print(
       """
       Created cluster \(group) in \(target).
-      Start the node with this command, adding any other options that it had before:
+      Start your application on that directory, with this node as its only member. For a server,
+      run this command, adding any other options that it had before:
         raftlog serve --id \(id) --data \(target) --peers \(id)=\(peerAddress) --client HOST:PORT\(name)
       Replace HOST:PORT with the node's client address.
       Start further nodes with empty directories and --join \(peerAddress)\(name),
