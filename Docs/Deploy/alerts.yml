@@ -46,6 +46,13 @@ groups:
         annotations:
           summary: Node {{ $labels.peer }} is not catching up. Check its disk and network.
 
+      - alert: RaftlogClockSkew
+        expr: abs(raftlog_peer_clock_offset_seconds) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of node {{ $labels.peer }} differs from this node's. Check NTP on both.
+
       - alert: RaftlogApplyLagging
         expr: raftlog_index{kind="commit"} - ignoring (kind) raftlog_index{kind="applied"} > 10000
         for: 5m

@@ -119,7 +119,7 @@ private enum BatchCheck {
 /// Encodes `entries` as a batch body without a frame.
 private func encodedBody(_ entries: [Entry], group: UID, _ compression: Compression) -> Bytes {
   var builder = BatchBuilder(group: group, firstIndex: entries[0].index)
-  for entry in entries { builder.append(entry.payload.span, kind: entry.kind, term: entry.term) }
+  for entry in entries { builder.append(entry) }
   let frame = Frame(
     kind: .batch, ordinal: 1, durableOrdinal: 0, manifestEdit: 0, previousChecksum: 0)
   let written = builder.finish(compression).framed(frame, seed: FrameSeed(salt: 0))
@@ -139,6 +139,7 @@ private enum BatchSeeds {
         let entries = payloads.enumerated().map { i, payload in
           Entry(
             index: 100 + LogIndex(i), term: 5 + Term(i / 2),
+            time: LogTime(milliseconds: 1 << 40 + UInt64(i / 3)),
             kind: EntryKind(rawValue: UInt8(1 + i % 3)), payload: Bytes(payload))
         }
         let body = encodedBody(entries, group: UID(high: 1, low: 2), compression)

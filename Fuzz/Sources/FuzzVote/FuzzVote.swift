@@ -170,7 +170,9 @@ private struct VoteCheck {
     do {
       return try RunningLog(opening: disk, options: .tiny, seed: 1)
     } catch {
-      let hasNewerFormat = copies.contains { if case .unsupported = $0 { true } else { false } }
+      let hasUnsupportedFormat = copies.contains {
+        if case .unsupported = $0 { true } else { false }
+      }
       // The directory of a cluster member cannot be opened as a standalone log.
       let isClusterMember = copies.contains { $0.file?.isClusterMember == true }
       // Recovery resolves a conflict by advancing the term, which is impossible at the maximum.
@@ -182,7 +184,7 @@ private struct VoteCheck {
         copies.contains { $0.file?.manifestEdit ?? 0 > lastEdit }
         && error.findings.contains { $0.verdict == .corruptManifest }
       expect(
-        isManifestOutdated || hasNewerFormat && error.code == .unsupported
+        isManifestOutdated || hasUnsupportedFormat && error.code == .unsupported
           || isClusterMember && error.code == .foreign
           || isTermExhausted && error.code == .corrupt,
         "vote files prevented the log from opening: \(error)")

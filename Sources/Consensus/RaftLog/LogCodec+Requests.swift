@@ -21,6 +21,7 @@ extension LogCodec {
 extension LogCodec where Value: Sendable {
   func entry(_ entry: Entry) throws(ReplicatedLogError) -> LogEntry<Value> {
     LogEntry(
-      index: entry.index, term: entry.term, value: try value(of: entry.payload, at: entry.index))
+      index: entry.index, term: entry.term, time: entry.time,
+      value: try value(of: entry.payload, at: entry.index))
   }
 }

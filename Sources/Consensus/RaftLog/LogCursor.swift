@@ -29,6 +29,7 @@ struct LogCursor: Sendable {
       if isFollowing, Task.isShuttingDownGracefully { return nil }
       if Task.isCancelled { throw .cancelledBeforeStart }
       if let entry = page.popFirst() {
+        if !hasDelivered, let time = start.startTime, entry.time < time { continue }
         hasDelivered = true
         return entry
       }
@@ -78,7 +79,9 @@ struct LogCursor: Sendable {
         nextIndex = first
         return
       }
-      guard start == .earliest, !hasDelivered else { throw .trimmed(index, firstIndex: first) }
+      guard start == .earliest || start.startTime != nil, !hasDelivered else {
+        throw .trimmed(index, firstIndex: first)
+      }
       try await resolveStart()
       nextIndex = max(first, nextIndex ?? 0)
     }
@@ -92,6 +95,8 @@ struct LogCursor: Sendable {
       switch start {
       case .earliest, .afterSnapshot: state.startIndex
       case .latest: state.lastIndex + 1
+      case .time(let time):
+        max(state.startIndex, min(try await startIndex(for: time), state.lastIndex + 1))
       case .index(let index): max(index, 1)
       }
     guard index > state.lastTrimmedIndex else {
@@ -99,6 +104,12 @@ struct LogCursor: Sendable {
     }
     nextIndex = max(index, state.startIndex)
     if !isFollowing { lastIndex = min(state.lastIndex, endIndex) }
+  }
+
+  private func startIndex(for time: LogTime) async throws(ReplicatedLogError) -> LogIndex {
+    try await node.request(nil) { (runtime) throws(ReplicatedLogError) in
+      try await runtime.startIndex(for: time)
+    }
   }
 }
 

@@ -213,6 +213,11 @@ package final class NodeHandle: Sendable {
     }
   }
 
+  /// Returns an index before which all of this node's entries are earlier than `time`.
+  package func startIndex(for time: LogTime) async throws(ReplicatedLogError) -> LogIndex {
+    try await onLoop { loop, reply in loop.subscriptions.seek(time, reply, context: loop) }
+  }
+
   /// Reads a page of committed entries that starts at `first`. It may end before `last`, or after
   /// it if further entries had to be read anyway. Call this on the event loop.
   ///

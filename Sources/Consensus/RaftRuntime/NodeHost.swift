@@ -41,7 +41,7 @@ package enum HostLane: Hashable, Sendable, CaseIterable {
 package protocol NodeHost: AnyObject, Sendable {
   /// The current time of a monotonic clock.
   var now: Duration { get }
-  /// Milliseconds since the Unix epoch, for timestamps in entries. Raft does not depend on it.
+  /// Milliseconds since the Unix epoch, for the times of entries. Raft does not depend on it.
   var wallClockMilliseconds: UInt64 { get }
   var isOnLoop: Bool { get }
   /// Shares the event loop between the node and its clients. Use it on the event loop.

@@ -1,22 +1,9 @@
 package import LogFormat
-
-#if canImport(FoundationEssentials)
-  import FoundationEssentials
-#else
-  import Foundation
-#endif
+import LogIO
 
 extension Archive {
   /// The wall clock in milliseconds since the Unix epoch.
-  package static var now: UInt64 { UInt64(max(Date().timeIntervalSince1970, 0) * 1000) }
-
-  /// Formats a Unix time as in RFC 3339, or as a number if its year has more than four digits.
-  package static func format(time milliseconds: UInt64) -> String {
-    guard milliseconds < 253_402_300_800_000 else { return "\(milliseconds) ms after the epoch" }
-    // Format the fraction separately, because a `Date` cannot represent it exactly.
-    let seconds = Date(timeIntervalSince1970: Double(milliseconds / 1000)).ISO8601Format()
-    return "\(seconds.dropLast()).\(String(1000 + milliseconds % 1000).dropFirst())Z"
-  }
+  package static var now: UInt64 { wallClockNow() }
 
   /// Returns the index of the last archived entry that was written at or before `time`.
   package func index(
@@ -28,7 +15,7 @@ extension Archive {
     let times = catalog.objects.lazy.map(\.time)
     let (oldest, newest) = (times.min() ?? 0, times.max() ?? 0)
     guard newest >= time else {
-      throw failure("the last upload was at \(Self.format(time: newest))", near: .max)
+      throw failure("the last upload was at \(LogTime(milliseconds: newest))", near: .max)
     }
     var found = catalog.objects.last { $0.time <= time }?.last.index
     var isAfterGap = false
@@ -58,7 +45,7 @@ extension Archive {
       if !isPast, next <= catalog.lastIndex { isAfterGap = true }
     }
     guard let index = found else {
-      throw failure("the oldest object is from \(Self.format(time: oldest))", near: 0)
+      throw failure("the oldest object is from \(LogTime(milliseconds: oldest))", near: 0)
     }
     guard !isAfterGap else {
       throw failure("the entries directly after \(index) are not archived", near: index)

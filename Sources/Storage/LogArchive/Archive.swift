@@ -116,10 +116,10 @@ public struct Archive: Sendable {
     while let first = rest.first {
       var builder = BatchBuilder(group: history.group, firstIndex: first.index)
       while let entry = rest.first,
-        builder.fits(payload: entry.payload.count, term: entry.term, limit: Self.batchBytes)
+        builder.fits(
+          payload: entry.payload.count, term: entry.term, time: entry.time, limit: Self.batchBytes)
       {
-        precondition(entry.index == builder.nextIndex, "archived entries must be consecutive")
-        builder.append(entry.payload.span, kind: entry.kind, term: entry.term)
+        builder.append(entry)
         rest.removeFirst()
       }
       batches.append(builder.finish(.automatic).body)
@@ -307,7 +307,8 @@ public struct Archive: Sendable {
     } catch {
       let path = "\(store.location)/\(object.name)"
       guard (error as? FormatError)?.code != .unsupported else {
-        throw ArchiveError(.unsupported, "\(path): \(error); upgrade raftlog to read it")
+        throw ArchiveError(
+          .unsupported, "\(path): \(error); read it with the version that wrote it")
       }
       throw ArchiveError(.corrupt, "\(path) is corrupt: \(error)", object: object)
     }
@@ -335,6 +336,13 @@ public struct Archive: Sendable {
     var rest = try get(object, 0..<object.size)
     guard CRC32C.checksum(rest.span) == object.checksum else {
       throw FormatError(.badChecksum, "the contents do not match the checksum in the name")
+    }
+    // The checksum of a batch header covered fewer bytes in format 1.
+    if rest.count >= 64, (try? Batch(rest)) == nil,
+      rest[0..<4].array.reversed().reduce(0, { $0 << 8 | UInt32($1) })
+        == CRC32C.checksum(rest.span.extracting(4..<64))
+    {
+      throw FormatVersion.error(for: "archive", major: 1)
     }
     var batches: [Batch] = []
     var last = object.previous.index

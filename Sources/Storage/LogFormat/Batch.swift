@@ -12,6 +12,9 @@ package struct BatchHeader: Hashable, Sendable {
   package var group: UID
   package var firstIndex: LogIndex
   package var firstTerm: Term
+  /// The times of the first and the last entry. Times never decrease within a batch.
+  package var firstTime: LogTime
+  package var lastTime: LogTime
   package var count: Int
   /// The total size of the uncompressed payloads.
   package var rawBytes: Int
@@ -32,7 +35,7 @@ package struct BatchHeader: Hashable, Sendable {
     var reader = ByteReader(bytes)
     checksum = try reader.u32()
     let codecByte = try reader.u8()
-    let reservedA = (try reader.u8(), try reader.u16())
+    let reserved = (try reader.u8(), try reader.u16())
     group = try reader.uid()
     firstIndex = try reader.counter()
     firstTerm = try reader.counter()
@@ -41,11 +44,13 @@ package struct BatchHeader: Hashable, Sendable {
     storedBytes = Int(try reader.u32())
     payloadChecksum = try reader.u32()
     tableChecksum = try reader.u32()
-    let reservedB = try reader.u32()
+    let timeSpan = UInt64(try reader.u32())
+    firstTime = LogTime(milliseconds: try reader.counter())
+    lastTime = LogTime(milliseconds: firstTime.milliseconds + timeSpan)
     guard CRC32C.checksum(bytes.extracting(4..<Layout.bodyHeader)) == checksum else {
       throw FormatError(.badChecksum, "batch header checksum mismatch")
     }
-    guard let codec = Codec(rawValue: codecByte), reservedA == (0, 0), reservedB == 0 else {
+    guard let codec = Codec(rawValue: codecByte), reserved == (0, 0) else {
       throw FormatError(
         .unsupported, "batch has an unknown codec or nonzero reserved bytes (codec \(codecByte))",
         at: 4)
@@ -54,8 +59,11 @@ package struct BatchHeader: Hashable, Sendable {
     guard count >= 1, count <= Layout.batchEntriesMax else {
       throw FormatError(.outOfRange, "batch entry count \(count) is out of range", at: 40)
     }
-    guard firstIndex >= 1 else {
+    guard firstIndex >= 1, lastIndex <= Layout.indexMax else {
       throw FormatError(.outOfRange, "batch has invalid first index \(firstIndex)", at: 24)
+    }
+    guard lastTime <= .max else {
+      throw FormatError(.outOfRange, "batch has invalid time \(lastTime)", at: 64)
     }
     guard rawBytes <= Layout.entryBytesMax, storedBytes <= rawBytes,
       codec == .lz4 || storedBytes == rawBytes
@@ -81,16 +89,18 @@ extension BatchHeader {
   /// Validates and decodes the batch's entry table.
   package func rows(in table: Bytes) throws(FormatError) -> BatchRows {
     try verifyTable(table)
-    let rows = BatchRows(table, firstTerm: firstTerm)
+    let rows = BatchRows(table, firstTerm: firstTerm, firstTime: firstTime)
     var total = 0
-    var term = firstTerm
+    var (term, time) = (firstTerm, firstTime)
     for (i, row) in rows.enumerated() {
-      guard row.term >= term, i > 0 || row.term == firstTerm else {
+      guard row.term >= term, row.time >= time, row.time <= lastTime,
+        i > 0 || row.term == firstTerm && row.time == firstTime
+      else {
         throw FormatError(
-          .inconsistent, "entry terms in the batch are out of order",
+          .inconsistent, "entry terms or times in the batch are out of order",
           at: tableRange.lowerBound + i * Layout.tableRow)
       }
-      term = row.term
+      (term, time) = (row.term, row.time)
       total += row.length
     }
     guard total == rawBytes else {
@@ -132,10 +142,8 @@ extension BatchHeader {
 
 /// A fingerprint that distinguishes the batches of a log by content.
 ///
-/// The header checksum alone is not sufficient. In an uncompressed batch with one entry, the entry
-/// table ends with the payload checksum. CRCs are linear, so the adjacent payload and table
-/// checksums in the header then cancel out, and all payloads of the same length produce the same
-/// header checksum.
+/// The header checksum alone is not sufficient. It covers two checksums that both depend on the
+/// payloads. CRCs are linear, so some changes to the payloads cancel out in it.
 package struct BatchIdentity: Hashable, Sendable {
   let checksum: UInt32
   let payloadChecksum: UInt32
@@ -144,14 +152,16 @@ package struct BatchIdentity: Hashable, Sendable {
 /// The metadata of one entry, as stored in a batch's entry table.
 package struct BatchRow: Hashable, Sendable {
   package var term: Term
+  package var time: LogTime
   package var kind: EntryKind
   /// The size of the uncompressed payload in bytes.
   package var length: Int
   /// The CRC32C of the uncompressed payload.
   package var checksum: UInt32
 
-  package init(term: Term, kind: EntryKind, length: Int, checksum: UInt32) {
-    (self.term, self.kind, self.length, self.checksum) = (term, kind, length, checksum)
+  package init(term: Term, time: LogTime, kind: EntryKind, length: Int, checksum: UInt32) {
+    (self.term, self.time, self.kind) = (term, time, kind)
+    (self.length, self.checksum) = (length, checksum)
   }
 }
 
@@ -159,9 +169,10 @@ package struct BatchRow: Hashable, Sendable {
 package struct BatchRows: RandomAccessCollection, Hashable, Sendable {
   private let bytes: Bytes
   private let firstTerm: Term
+  private let firstTime: LogTime
 
-  fileprivate init(_ bytes: Bytes, firstTerm: Term) {
-    (self.bytes, self.firstTerm) = (bytes, firstTerm)
+  fileprivate init(_ bytes: Bytes, firstTerm: Term, firstTime: LogTime) {
+    (self.bytes, self.firstTerm, self.firstTime) = (bytes, firstTerm, firstTime)
   }
 
   package var startIndex: Int { 0 }
@@ -174,6 +185,7 @@ package struct BatchRows: RandomAccessCollection, Hashable, Sendable {
     }
     return BatchRow(
       term: firstTerm &+ Term(word(0) >> 8),
+      time: LogTime(milliseconds: firstTime.milliseconds &+ UInt64(word(12))),
       kind: EntryKind(rawValue: UInt8(truncatingIfNeeded: word(0))), length: Int(word(4)),
       checksum: word(8))
   }
@@ -185,7 +197,7 @@ package struct BatchRows: RandomAccessCollection, Hashable, Sendable {
 /// segment file, it is stored as the body of a frame (see `Frame`).
 ///
 ///     offset size
-///          0    4  CRC32C of bytes 4 ..< 64
+///          0    4  CRC32C of bytes 4 ..< 72
 ///          4    1  codec: 0 none, 1 LZ4 block
 ///          5    3  zero
 ///          8   16  group ID
@@ -196,17 +208,19 @@ package struct BatchRows: RandomAccessCollection, Hashable, Sendable {
 ///         48    4  n: total size of the stored payloads
 ///         52    4  CRC32C of the stored payloads
 ///         56    4  CRC32C of the entry table
-///         60    4  zero
-///         64    n  stored payloads
-///       64+n 12*c  entry table, one row per entry:
+///         60    4  time of the last entry, relative to that of the first
+///         64    8  time of the first entry, in milliseconds since the Unix epoch
+///         72    n  stored payloads
+///       72+n 16*c  entry table, one row per entry:
 ///                    u8 kind, u24 term relative to the first entry's term,
-///                    u32 size and u32 CRC32C of the uncompressed payload
+///                    u32 size and u32 CRC32C of the uncompressed payload,
+///                    u32 time relative to the first entry's time
 ///
 /// The header checksum covers the group ID and first index, so a batch from another log or position
 /// is detectable. The entry table and the payloads have separate checksums, so an entry's index,
 /// term and checksum remain readable if its payload is corrupt.
 ///
-/// Invariant: Terms never decrease within a batch.
+/// Invariant: Terms and times never decrease within a batch.
 package struct Batch: Sendable {
   package let header: BatchHeader
   /// The encoded batch, including its header.
@@ -227,7 +241,7 @@ package struct Batch: Sendable {
     throws(FormatError)
   {
     var builder = BatchBuilder(group: group, firstIndex: entries[0].index)
-    for entry in entries { builder.append(entry.payload.span, kind: entry.kind, term: entry.term) }
+    for entry in entries { builder.append(entry) }
     try self.init(builder.finish(compression).body)
   }
 
@@ -290,7 +304,8 @@ package struct Batch: Sendable {
       start += row.length
       guard range.contains(index), CRC32C.checksum(payload.span) == row.checksum else { return nil }
       return Entry(
-        index: index, term: row.term, kind: row.kind, payload: payload, checksum: row.checksum)
+        index: index, term: row.term, time: row.time, kind: row.kind, payload: payload,
+        checksum: row.checksum)
     }
   }
 

@@ -21,6 +21,8 @@ package struct BatchBuilder: ~Copyable {
   package let firstIndex: LogIndex
   private var firstTerm: Term = 0
   package private(set) var lastTerm: Term = 0
+  private var firstTime = LogTime.epoch
+  private var lastTime = LogTime.epoch
   private var termRuns = TermRuns()
   package private(set) var count = 0
   private var writer: ByteWriter
@@ -55,36 +57,46 @@ package struct BatchBuilder: ~Copyable {
     Layout.roundUpToPage(payloadOffset + payload + Layout.tableRow)
   }
 
-  /// Returns whether the batch has room for an entry of `payload` bytes in `term`.
+  /// Returns whether the batch has room for an entry of `payload` bytes with this term and time.
   ///
   /// The total payload must not exceed `limit` bytes. The format also limits the total payload, the
-  /// number of entries, and the difference between the first and last term. For an empty batch,
-  /// this method returns `true` without checking any limit.
-  package func fits(payload: Int, term: Term, limit: Int) -> Bool {
+  /// number of entries, and the ranges of the terms and times, and requires times in order. For an
+  /// empty batch, this method returns `true` without checking any limit.
+  package func fits(payload: Int, term: Term, time: LogTime = .epoch, limit: Int) -> Bool {
     guard count > 0 else { return true }
     return count < Layout.batchEntriesMax && rawBytes + payload <= min(limit, Layout.entryBytesMax)
-      && term - firstTerm < 1 << 24
+      && term - firstTerm < 1 << 24 && time >= lastTime
+      && time.milliseconds - firstTime.milliseconds < 1 << 32
+  }
+
+  /// Appends the contents of `entry`, which must fit and have the index `nextIndex`.
+  package mutating func append(_ entry: Entry) {
+    precondition(entry.index == nextIndex, "the entries of a batch must be consecutive")
+    append(entry.payload.span, kind: entry.kind, term: entry.term, time: entry.time)
   }
 
   /// Appends an entry at `nextIndex`.
   ///
   /// - Precondition: The entry fits, and `term` is at least `lastTerm`.
-  package mutating func append(_ payload: RawSpan, kind: EntryKind, term: Term) {
+  package mutating func append(
+    _ payload: RawSpan, kind: EntryKind, term: Term, time: LogTime = .epoch
+  ) {
     precondition(count == 0 || term >= lastTerm, "terms must not decrease within a batch")
     precondition(
-      fits(payload: payload.byteCount, term: term, limit: Layout.entryBytesMax),
+      fits(payload: payload.byteCount, term: term, time: time, limit: Layout.entryBytesMax),
       "entry does not fit in the batch")
     precondition(payload.byteCount <= Layout.entryBytesMax, "entry exceeds the format's size limit")
-    if count == 0 { firstTerm = term }
+    if count == 0 { (firstTerm, firstTime) = (term, time) }
     if count == 0 || term != lastTerm {
       termRuns.append(TermRun(firstIndex: nextIndex, term: term))
     }
-    lastTerm = term
+    (lastTerm, lastTime) = (term, time)
     count += 1
     writer.bytes(payload)
     table.u32(UInt32(term - firstTerm) << 8 | UInt32(kind.rawValue))
     table.u32(UInt32(payload.byteCount))
     table.u32(CRC32C.checksum(payload))
+    table.u32(UInt32(time.milliseconds - firstTime.milliseconds))
   }
 
   /// Applies `compression` and writes the entry table and batch header. The frame header is left
@@ -112,12 +124,14 @@ package struct BatchBuilder: ~Copyable {
     writer.replace(at: offset + 40, with: UInt32(payload.count))
     writer.replace(at: offset + 44, with: payloadChecksum)
     writer.replace(at: offset + 48, with: table.crc32c(0..<table.count))
+    writer.replace(at: offset + 52, with: UInt32(lastTime.milliseconds - firstTime.milliseconds))
+    writer.replace(at: offset + 56, with: firstTime.milliseconds)
     let header = Layout.frameHeader + 4..<Layout.frameHeader + Layout.bodyHeader
     let checksum = writer.crc32c(header)
     writer.replace(at: Layout.frameHeader, with: checksum)
     return FramedBatch(
       writer: writer, bodyChecksum: checksum, firstIndex: firstIndex, count: count,
-      termRuns: termRuns)
+      termRuns: termRuns, lastTime: lastTime)
   }
 
   /// Returns a new buffer with the payloads compressed, or `nil` if the `compression` policy leaves
@@ -170,6 +184,7 @@ package struct FramedBatch: ~Copyable {
   /// The terms of the batch's entries. If the caller supplied these runs, they may start after
   /// `firstIndex` (see `Frame.skip`).
   package let termRuns: TermRuns
+  package let lastTime: LogTime
 
   package var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
   package var bodyBytes: Int { writer.count - Layout.frameHeader }
@@ -198,13 +213,15 @@ package struct FramedBatch: ~Copyable {
     bodyChecksum = batch.header.checksum
     firstIndex = batch.header.firstIndex
     count = batch.header.count
+    lastTime = batch.header.lastTime
     self.termRuns = termRuns
   }
 
   init(
     writer: consuming ByteWriter, bodyChecksum: UInt32, firstIndex: LogIndex, count: Int,
-    termRuns: TermRuns
+    termRuns: TermRuns, lastTime: LogTime
   ) {
+    self.lastTime = lastTime
     self.writer = writer
     self.bodyChecksum = bodyChecksum
     self.firstIndex = firstIndex

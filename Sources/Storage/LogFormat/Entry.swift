@@ -39,6 +39,8 @@ public struct Entry: Hashable, Sendable {
   public var index: LogIndex
   /// The term of the leader that created the entry. Terms never decrease along the log.
   public var term: Term
+  /// The time at which the entry was appended.
+  public var time: LogTime
   /// The type of the entry, which determines how its payload is interpreted.
   public var kind: EntryKind
   /// The uncompressed contents of the entry, which may be empty.
@@ -47,18 +49,24 @@ public struct Entry: Hashable, Sendable {
   public var checksum: UInt32
 
   /// Creates an entry with a precomputed checksum. The checksum is not verified.
-  public init(index: LogIndex, term: Term, kind: EntryKind, payload: Bytes, checksum: UInt32) {
+  public init(
+    index: LogIndex, term: Term, time: LogTime = .epoch, kind: EntryKind, payload: Bytes,
+    checksum: UInt32
+  ) {
     self.index = index
     self.term = term
+    self.time = time
     self.kind = kind
     self.payload = payload
     self.checksum = checksum
   }
 
   /// Creates an entry and computes the checksum of its payload.
-  public init(index: LogIndex, term: Term, kind: EntryKind = .data, payload: Bytes) {
+  public init(
+    index: LogIndex, term: Term, time: LogTime = .epoch, kind: EntryKind = .data, payload: Bytes
+  ) {
     self.init(
-      index: index, term: term, kind: kind, payload: payload,
+      index: index, term: term, time: time, kind: kind, payload: payload,
       checksum: CRC32C.checksum(payload.span))
   }
 }

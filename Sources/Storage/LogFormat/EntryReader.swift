@@ -38,7 +38,8 @@ package struct EntryReader: ~Copyable {
           at: Layout.bodyHeader + (header.codec == .none ? start : 0))
       }
       return Entry(
-        index: index, term: metadata.term, kind: metadata.kind, payload: payload,
+        index: index, term: metadata.term, time: metadata.time, kind: metadata.kind,
+        payload: payload,
         checksum: metadata.checksum)
     }
     return nil

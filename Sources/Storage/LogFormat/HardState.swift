@@ -65,7 +65,7 @@ public struct LossRecord: Hashable, Sendable {
 ///         82    6  zero
 ///         88    8  term of the loss record
 ///         96   16  upper bound of the loss record: term, index
-///        112    8  manifest edit number (since version 1.1)
+///        112    8  manifest edit number
 ///        120    1  n: size of the cluster name, or 0
 ///        121    n  cluster name, UTF-8
 ///                  zero up to 512
@@ -112,8 +112,7 @@ package struct VoteFile: Hashable, Sendable {
   package func encoded() -> Bytes {
     var writer = ByteWriter(magic: Self.magic, capacity: Layout.voteFile)
     writer.u16(FormatVersion.major)
-    let isExtended = manifestEdit > 0 || clusterName != nil
-    writer.u16(isExtended ? FormatVersion.watermarkMinor : FormatVersion.minor)
+    writer.u16(FormatVersion.minor)
     writer.u64(generation)
     writer.u64(state.term)
     writer.u64(state.vote ?? 0)
@@ -164,7 +163,7 @@ package struct VoteFile: Hashable, Sendable {
     let lossBound = LogPosition(term: try reader.counter(), index: try reader.counter())
     manifestEdit = try reader.counter()
     guard major == FormatVersion.major else {
-      throw FormatError(.unsupported, "unsupported vote file format version \(major)", at: 12)
+      throw FormatVersion.error(for: "vote file", major: major)
     }
     clusterName = try reader.clusterName()
     guard voteFlag <= 1 else {

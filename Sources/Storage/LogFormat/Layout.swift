@@ -15,9 +15,9 @@
   /// The size of a frame header.
   @inlinable package static var frameHeader: Int { 64 }
   /// The size of a `BatchHeader`.
-  @inlinable package static var bodyHeader: Int { 64 }
+  @inlinable package static var bodyHeader: Int { 72 }
   /// The size of one row in a batch's entry table.
-  @inlinable package static var tableRow: Int { 12 }
+  @inlinable package static var tableRow: Int { 16 }
   /// The size of a `VoteFile`.
   package static let voteFile = 512
   /// The size of a `ManifestHeader`.
@@ -49,13 +49,20 @@
 
 /// The on-disk format version that raftlog writes.
 package enum FormatVersion {
-  package static let major: UInt16 = 1
-  /// The minor version of the files that have not changed since version 1.0.
+  package static let major: UInt16 = 2
   package static let minor: UInt16 = 0
-  /// The minor version that added the watermark file and the manifest edit number in vote files.
-  package static let watermarkMinor: UInt16 = 1
-  /// The minor version that added the boundary to snapshot headers.
-  package static let boundaryMinor: UInt16 = 2
+
+  /// Returns the error for a file with another major version, or with unknown `features`.
+  package static func error(for file: String, major: UInt16, features: FeatureBits? = nil)
+    -> FormatError
+  {
+    let format = "\(file) format \(major)" + (features.map { " with \($0)" } ?? "")
+    let problem =
+      major < Self.major
+      ? "\(file) format \(major) is from a development build; export the data with that build"
+      : "\(format) requires a newer version of raftlog"
+    return FormatError(.unsupported, problem, at: 12)
+  }
 }
 
 /// The optional format features that a file uses, grouped by their effect on older readers.

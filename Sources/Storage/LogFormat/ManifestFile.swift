@@ -52,19 +52,14 @@ package struct ManifestHeader: Hashable, Sendable {
   package static let temporaryName = "MANIFEST.tmp"
 
   package var major: UInt16 = FormatVersion.major
-  /// From `FormatVersion.watermarkMinor` onward, the directory must contain a watermark file.
-  package var minor: UInt16
+  package var minor: UInt16 = FormatVersion.minor
   package var features = FeatureBits()
   package var group: UID
   package var incarnation: UID
   package var firstEditNumber: UInt64
   package private(set) var checksum: UInt32 = 0
 
-  package init(
-    group: UID, incarnation: UID, firstEditNumber: UInt64,
-    minor: UInt16 = FormatVersion.watermarkMinor
-  ) {
-    self.minor = minor
+  package init(group: UID, incarnation: UID, firstEditNumber: UInt64) {
     self.group = group
     self.incarnation = incarnation
     self.firstEditNumber = firstEditNumber
@@ -109,10 +104,7 @@ package struct ManifestHeader: Hashable, Sendable {
     incarnation = try reader.uid()
     firstEditNumber = try reader.counter()
     guard features.access(major: major) != .unsupported else {
-      throw FormatError(
-        .unsupported,
-        "manifest format \(major).\(minor) with \(features) requires a newer version of raftlog",
-        at: 12)
+      throw FormatVersion.error(for: "manifest", major: major, features: features)
     }
   }
 }
@@ -251,12 +243,9 @@ package struct ManifestImage: Sendable {
   package let end: Int
 
   /// Encodes `state` as edit `number`, followed by at least `preallocation` zero bytes.
-  package init(
-    state: ManifestState, number: UInt64, preallocation: Int,
-    minor: UInt16 = FormatVersion.watermarkMinor
-  ) {
+  package init(state: ManifestState, number: UInt64, preallocation: Int) {
     let header = ManifestHeader(
-      group: state.group, incarnation: state.incarnation, firstEditNumber: number, minor: minor)
+      group: state.group, incarnation: state.incarnation, firstEditNumber: number)
     let edit = ManifestEdit(number: number, changes: state.changes)
       .encoded(previousChecksum: header.checksum)
     let used = Layout.manifestHeader + edit.bytes.count
@@ -334,6 +323,9 @@ extension ByteWriter {
     u64(end.index)
     u64(end.term)
     u32(end.checksum)
+    u64(end.times.last.milliseconds)
+    u64(end.times.latest.milliseconds)
+    u8(end.times.isOrdered ? 1 : 0)
     u32(UInt32(end.termRuns.count))
     for run in end.termRuns {
       u64(run.firstIndex)
@@ -388,6 +380,9 @@ extension ByteReader {
     var end = SegmentEnd(
       ordinal: try u32(), offset: try size(), index: try counter(), term: try counter(),
       checksum: try u32(), termRuns: [])
+    end.times.last = LogTime(milliseconds: try counter())
+    end.times.latest = LogTime(milliseconds: try counter())
+    end.times.isOrdered = try u8() != 0
     for _ in 0..<(try u32()) {
       end.termRuns.append(TermRun(firstIndex: try counter(), term: try counter()))
     }

@@ -12,10 +12,11 @@ package struct SegmentEnd: Hashable, Sendable {
   package var checksum: UInt32
   /// The terms of the segment's entries, stored here so that term lookups need not read the file.
   package var termRuns: [TermRun]
+  package var times: SegmentTimes
 
   package init(
     ordinal: UInt32, offset: Int, index: LogIndex, term: Term, checksum: UInt32,
-    termRuns: [TermRun]
+    termRuns: [TermRun], times: SegmentTimes = SegmentTimes()
   ) {
     self.ordinal = ordinal
     self.offset = offset
@@ -23,6 +24,7 @@ package struct SegmentEnd: Hashable, Sendable {
     self.term = term
     self.checksum = checksum
     self.termRuns = termRuns
+    self.times = times
   }
 }
 

@@ -131,10 +131,7 @@ package struct SegmentHeader: Hashable, Sendable {
     previousTerm = try reader.counter()
     isPaddingZero = bytes.extracting(reader.offset..<Layout.segmentHeader).isZero
     guard features.access(major: major) != .unsupported else {
-      throw FormatError(
-        .unsupported,
-        "segment format \(major).\(minor) with \(features) requires a newer version of raftlog",
-        at: 12)
+      throw FormatVersion.error(for: "segment", major: major, features: features)
     }
     guard let purpose = SegmentPurpose(rawValue: purposeByte), firstIndex >= 1,
       isPaddingZero || minor > 0

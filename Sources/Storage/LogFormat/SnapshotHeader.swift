@@ -46,9 +46,9 @@ package struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvert
 ///         64    8  index of the configuration entry
 ///         72    4  n: size of the configuration
 ///         76    4  zero
-///         80    8  number of retained entries: last included index - boundary index (since 1.2)
-///         88    8  term of the boundary, or 0 if no entries are retained (since 1.2)
-///         96    8  zero
+///         80    8  number of retained entries: last included index - boundary index
+///         88    8  term of the boundary, or 0 if no entries are retained
+///         96    8  time of the log when the snapshot was taken
 ///        104    n  encoded configuration
 public struct SnapshotHeader: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_5041_4E53_4C52  // "RLSNAP\0\u{1}"
@@ -66,6 +66,8 @@ public struct SnapshotHeader: Hashable, Sendable {
   /// The last entry that the log need not keep. It precedes `position` if the state machine
   /// retains entries, and equals it otherwise.
   public var boundary: LogPosition
+  /// The time of the log when the snapshot was taken, or the epoch if no entry had a time yet.
+  public var time: LogTime
   /// The index of the log entry that contained `configuration`.
   public var configurationIndex: LogIndex
   /// The encoded cluster configuration as of the last included index. The storage layer does not
@@ -74,8 +76,9 @@ public struct SnapshotHeader: Hashable, Sendable {
 
   package init(
     group: UID, uid: UID, name: SnapshotName, configurationIndex: LogIndex, configuration: Bytes,
-    boundary: LogPosition? = nil
+    boundary: LogPosition? = nil, time: LogTime = .epoch
   ) {
+    self.time = time
     self.boundary = boundary ?? LogPosition(term: name.term, index: name.index)
     self.group = group
     self.uid = uid
@@ -98,7 +101,7 @@ public struct SnapshotHeader: Hashable, Sendable {
     var writer = ByteWriter(magic: Self.magic, capacity: bytes)
     writer.u16(FormatVersion.major)
     let retained = name.index - boundary.index
-    writer.u16(retained == 0 ? FormatVersion.minor : FormatVersion.boundaryMinor)
+    writer.u16(FormatVersion.minor)
     writer.uid(group)
     writer.uid(uid)
     writer.u64(name.index)
@@ -108,7 +111,7 @@ public struct SnapshotHeader: Hashable, Sendable {
     writer.u32(0)
     writer.u64(retained)
     writer.u64(retained == 0 ? 0 : boundary.term)
-    writer.fill(0, count: Self.fixedBytes - writer.count)
+    writer.u64(time.milliseconds)
     writer.bytes(configuration.span)
     writer.storeChecksum()
     return writer.finish()
@@ -132,7 +135,7 @@ public struct SnapshotHeader: Hashable, Sendable {
     let length = Int(try reader.u32())
     try reader.skip(4)
     let (retained, boundaryTerm) = (try reader.u64(), try reader.u64())
-    try reader.skip(8)
+    time = LogTime(milliseconds: try reader.counter())
     guard length <= Self.configurationBytesMax else {
       throw FormatError(
         .outOfRange,
@@ -144,7 +147,7 @@ public struct SnapshotHeader: Hashable, Sendable {
       throw FormatError(.badChecksum, "snapshot header checksum mismatch", at: 8)
     }
     guard major == FormatVersion.major else {
-      throw FormatError(.unsupported, "unsupported snapshot format version \(major)", at: 12)
+      throw FormatVersion.error(for: "snapshot", major: major)
     }
     guard configurationIndex <= name.index else {
       throw FormatError(

@@ -56,7 +56,7 @@ package struct WatermarkRecord: Hashable, Sendable {
   package func encoded() -> Bytes {
     var writer = ByteWriter(magic: Self.magic, capacity: Layout.sector)
     writer.u16(FormatVersion.major)
-    writer.u16(FormatVersion.watermarkMinor)
+    writer.u16(FormatVersion.minor)
     writer.u64(generation)
     writer.uid(incarnation)
     writer.uid(segment)
@@ -97,7 +97,7 @@ package struct WatermarkRecord: Hashable, Sendable {
     }
     let major = try reader.u16()
     guard major == FormatVersion.major else {
-      throw FormatError(.unsupported, "unsupported watermark format version \(major)", at: 12)
+      throw FormatVersion.error(for: "watermark", major: major)
     }
     try reader.skip(2)
     generation = try reader.counter()

@@ -37,7 +37,8 @@ public struct LogStatus: Sendable {
 /// ```
 ///
 /// Entries have consecutive indices, starting at 1 unless you call `start(at:)`. Each entry also
-/// has a Raft term, which applications that do not implement Raft can ignore.
+/// has a time from this host's clock, and a Raft term, which applications that do not implement Raft
+/// can ignore.
 ///
 /// ## Durability
 ///
@@ -434,6 +435,7 @@ public final class SegmentedLog: Sendable {
     if Task.isCancelled { throw .cancelledEarly }
     let receipt = try driver.request { engine throws(LogError) in
       try snapshots.validateTruncation(after: index)
+      engine.setTime(fromClock: LogTime(milliseconds: wallClockNow()))
       return try engine.replace(after: index, with: payloads, kind: kind, term: term)
     }
     // The truncation has the ticket before those of the entries.
@@ -601,7 +603,9 @@ public final class SegmentedLog: Sendable {
   }
 
   private static func detach(_ entry: Entry) -> Entry {
-    Entry(index: entry.index, term: entry.term, kind: entry.kind, payload: entry.payload.detached)
+    var entry = entry
+    entry.payload = entry.payload.detached
+    return entry
   }
 
   /// Returns the entries that exist when the iteration begins. The sequence never waits for more.

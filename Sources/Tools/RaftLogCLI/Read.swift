@@ -20,11 +20,26 @@ struct Read: RaftlogCommand {
   @OptionGroup var data: DataOptions
   @OptionGroup var range: RangeOptions
 
+  @Option(
+    help: .init(
+      "Start at the first retained entry at or after this time, such as 2026-03-01T14:30:00Z.",
+      valueName: "time"),
+    transform: LogTime.parse)
+  var since: LogTime?
+
   @Flag(help: "At the end of the log, wait for new entries.")
   var follow = false
 
-  @Flag(help: "Print one JSON object per entry, with index, term, kind, crc and base64 payload.")
+  @Flag(
+    help: "Print one JSON object per entry, with index, term, time, kind, crc and payload (base64)."
+  )
   var json = false
+
+  func validate() throws {
+    if since != nil, range.from != nil {
+      throw ValidationError("Specify either --from or --since.")
+    }
+  }
 
   func execute() throws -> ExitStatus {
     let directory = try open()
@@ -51,8 +66,9 @@ struct Read: RaftlogCommand {
           + "entries, or `walinspect repair` to rebuild the manifest")
     }
     try range.require(start: view.firstIndex, of: data.path)
+    let first = since.map(view.startIndex) ?? range.from ?? view.firstIndex
     do {
-      try follow ? tail(view, directory) : print(view, directory)
+      try follow ? tail(view, from: first, directory) : print(view, from: first, directory)
     } catch let error as LogError where error.code == .corrupt || error.code == .lost {
       // Errors from `LogTailer` already start with the directory path.
       let prefix = error.message.hasPrefix("\(directory.path): ") ? "" : "\(data.path): "
@@ -113,12 +129,12 @@ struct Read: RaftlogCommand {
   // MARK: Printing
 
   /// Prints the requested entries that existed at the time of the scan.
-  private func print(_ view: LogView, _ directory: POSIXDirectory) throws {
+  private func print(_ view: LogView, from first: LogIndex, _ directory: POSIXDirectory) throws {
     var output = Output.standard
-    var next = max(range.from ?? 1, view.firstIndex)
+    var (next, since) = (first, since)
     do {
       try view.replay(from: next, to: range.to ?? .max) { entries in
-        for entry in entries { try print(entry, to: &output) }
+        for entry in entries { try print(entry, since: &since, to: &output) }
         next = entries.last!.index + 1
         return true
       }
@@ -143,17 +159,20 @@ struct Read: RaftlogCommand {
         + "the log now begins at \(first)")
   }
 
-  private func tail(_ view: LogView, _ directory: POSIXDirectory) throws {
+  private func tail(_ view: LogView, from first: LogIndex, _ directory: POSIXDirectory) throws {
     var output = Output.standard
+    var since = since
     let last = range.to ?? .max
     var poller = EntryPoller(
-      directory, from: range.from ?? view.firstIndex, last: view.lastIndex,
+      directory, from: first, last: view.lastIndex,
       onWarning: { StandardError.line("raftlog: \($0)") })
     do {
       try poller.run(
         afterPoll: { try output.flush() },
         onEntries: { entries in
-          for entry in entries where entry.index <= last { try print(entry, to: &output) }
+          for entry in entries where entry.index <= last {
+            try print(entry, since: &since, to: &output)
+          }
           return entries.last!.index < last
         })
     } catch let error as LogError {
@@ -162,7 +181,12 @@ struct Read: RaftlogCommand {
     }
   }
 
-  private func print(_ entry: Entry, to output: inout Output) throws(OutputError) {
+  /// Skips entries until one has reached `since`.
+  private func print(_ entry: Entry, since: inout LogTime?, to output: inout Output)
+    throws(OutputError)
+  {
+    if let since, entry.time < since { return }
+    since = nil
     if json {
       try output.line(JSONWriter(format: "raftlog.entry/1", entry: entry))
     } else {

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.faults import wrong_clock
 from harness.log import Log
 from harness.output import has_line, quiet
 from harness.process import Exit, raftlog, run
@@ -66,10 +67,25 @@ def test_five_million_lines_round_trip_in_bounded_memory(log):
 def test_read_prints_json_with_checksum_and_base64_payload(log):
     log.append([UNUSUAL_LINES])
     line = (
-        '{"format":"raftlog.entry/1","index":%d,"term":0,"kind":"data","crc":"%s","payload":"%s"}\n'
+        '{"format":"raftlog.entry/1","index":%d,"term":0,"time":"T","kind":"data","crc":"%s",'
+        '"payload":"%s"}\n'
     )
     entries = [(1, "c1d04330", "YQ=="), (2, "00000000", ""), (3, "e9902ee9", "Yg0=")]
-    assert quiet(log.read("--json", "--to", 3)).stdout == "".join(line % e for e in entries)
+    output = quiet(log.read("--json", "--to", 3)).stdout
+    assert re.sub(r"20[-\d]{8}T[:.\d]{12}Z", "T", output) == "".join(line % e for e in entries)
+
+
+@pytest.mark.linux
+def test_read_starts_at_the_first_entry_at_or_after_a_time(log):
+    for days, line in (-2, "a"), (-1, "b"), (-3, "clock set back"), (0, "c"):
+        log.append([line], env=wrong_clock(days * 86400))
+    a, b, _, c = (record["time"] for record in log.read("--json").records)
+    assert len(log.read("--since", a).lines) == 4
+    assert quiet(log.read("--since", b)).lines == ["b", "clock set back", "c"]
+    assert log.read("--since", c, "--follow", "--to", 4).lines == ["c"]
+    assert quiet(log.read("--since", "9999-01-01T00:00:00+01:00")).lines == []
+    assert "RFC 3339" in log.read("--since", "noon", status=Exit.USAGE).stderr
+    assert "either" in log.read("--since", a, "--from", 1, status=Exit.USAGE).stderr
 
 
 @pytest.mark.parametrize(

@@ -259,6 +259,6 @@ def test_segment_of_another_log_is_rejected(sample, log):
 def test_newer_format_version_is_rejected(sample):
     for file in sample.path.glob("MANIFEST-?"):
         assert header_checksum(file) == file.read_bytes()[8:12]
-        overwrite(file, 12, (2).to_bytes(2, "little"))
+        overwrite(file, 12, (3).to_bytes(2, "little"))
         overwrite(file, 8, header_checksum(file))
     assert_rejected_unchanged(sample, "unsupported.*wrote")

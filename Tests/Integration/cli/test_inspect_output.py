@@ -146,7 +146,7 @@ def test_terms_and_dump_label_their_values(log):
     assert walinspect("terms", log).lines == ["term 0: entries 1-2"]
     text = walinspect("dump", log).stdout
     assert has_line(text, r"^byte 4096, frame 1: batch, entries 1-2, codec none, \d+ bytes stored")
-    assert "origin roll" in text and "entry 2: term 0, kind data, 1 byte" in text
+    assert "origin roll" in text and has_line(text, r"entry 2: term 0, 20\S+Z, kind data, 1 byte")
 
 
 def test_explain_prints_no_internal_identifiers(sample):

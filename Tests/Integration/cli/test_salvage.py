@@ -73,7 +73,7 @@ def test_truncated_detached_segment_is_a_gap_with_unknown_end(intact, size):
 
 
 def test_name_of_an_emptied_segment_gives_the_start_of_the_gap():
-    log = Log(REPOSITORY / "Tests/Unit/LogStorageTests/Golden/version-1/killed").copy("log")
+    log = Log(REPOSITORY / "Tests/Unit/LogStorageTests/Golden/version-2/killed").copy("log")
     for manifest in log.path.glob("MANIFEST-?"):
         manifest.unlink()
     log.segments()[0].write_bytes(b"")

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import shutil
 from pathlib import Path
 from unittest.mock import ANY
@@ -10,7 +11,7 @@ import pytest
 import redis
 
 from harness.log import Log
-from harness.process import Exit, raftlog, walinspect
+from harness.process import Exit, raftlog, run, walinspect
 
 GOLDEN = Path(__file__).parent / "golden"
 RELEASES = ["0.1.0"]
@@ -91,7 +92,31 @@ def check_node(node, parts, has_sessions):
 
 
 def test_every_release_is_tested():
-    assert {path.name for path in GOLDEN.iterdir() if path.is_dir()} == set(RELEASES)
+    assert {path.name for path in GOLDEN.iterdir() if path.is_dir()} == {*RELEASES, "format-1"}
+
+
+@pytest.mark.parametrize("name", ["log-stopped", "node-stopped", "log-archive", "node-archive"])
+def test_data_of_a_development_build_is_refused_and_unchanged(node, name):
+    shutil.unpack_archive(GOLDEN / "format-1" / f"{name}.zip", "old")
+
+    def files():
+        return {p: p.read_bytes() for p in Path("old").rglob("*") if p.is_file() and p.name != "LOCK"}
+
+    before = files()
+    commands = ["walinspect verify old", "walinspect dump old"]
+    if name.endswith("archive"):
+        commands += ["raftlog restore --from old --data new"]
+    else:
+        commands += ["walinspect follow old", "walinspect repair --apply old"]
+        commands += ["walinspect salvage old", "raftlog read --data old"]
+        commands += ["raftlog backup --data old --to archive", "raftlog append --data old"]
+    if name == "node-stopped":
+        commands += ["raftlog recover-quorum --data old --into new"]
+        commands += [f"raftlog serve --data old --id 1 --peers {node.member}"]
+    for command in commands:
+        result = run(*command.split(), status=Exit.INCOMPATIBLE)
+        assert re.search("format 1|unsupported format", result.stdout + result.stderr), command
+    assert files() == before
 
 
 @pytest.mark.parametrize("name", ["log-stopped", "log-killed"])

@@ -172,7 +172,7 @@ def write_node(cluster, clock):
     save("restored", "node-restored")
 
     snapshot = walinspect("snapshots", "--json", node.log).records[0]["file"]
-    assert (node.log.path / snapshot).read_bytes()[12:16] == b"\1\0\2\0", "it has no boundary"
+    assert (node.log.path / snapshot).read_bytes()[80:88] != bytes(8), "it has no boundary"
     return {"inSnapshot": old, "afterSnapshot": new}
 
 

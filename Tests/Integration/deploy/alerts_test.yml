@@ -50,6 +50,8 @@ tests:
       - *ready
       - {series: 'raftlog_peer_lag{instance="a", peer="2"}', values: 0+5000x15}
       - {series: 'raftlog_peer_lag{instance="b", peer="2"}', values: 50000x8 10x7}
+      - {series: 'raftlog_peer_clock_offset_seconds{instance="a", peer="2"}', values: -3x15}
+      - {series: 'raftlog_peer_clock_offset_seconds{instance="b", peer="2"}', values: 0.2x15}
       - {series: 'raftlog_index{instance="a", kind="commit"}', values: 0+5000x15}
       - {series: 'raftlog_index{instance="a", kind="applied"}', values: 0x15}
       - {series: 'raftlog_index{instance="b", kind="commit"}', values: 100+5000x15}
@@ -59,6 +61,7 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: '{alertname="RaftlogFollowerLagging", instance="a"}', value: 1}
+          - {labels: '{alertname="RaftlogClockSkew", instance="a"}', value: 1}
           - {labels: '{alertname="RaftlogApplyLagging", instance="a"}', value: 1}
 
   - name: disks

@@ -18,7 +18,7 @@ def uncompressed_batches(node):
     for record in walinspect("dump", "--json", node.log).records:
         if record["type"] == "frame":
             # The payloads follow the frame header and the batch header.
-            file, offset, batch = node.log.path / record["file"], record["offset"] + 128, {}
+            file, offset, batch = node.log.path / record["file"], record["offset"] + 136, {}
             if record.get("codec") == "none":
                 batches.append(batch)
         elif record["type"] == "entry":

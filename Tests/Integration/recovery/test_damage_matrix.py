@@ -130,7 +130,7 @@ def choose_offset(file, rng):
         frames = [at for at in range(0, len(data), PAGE) if data.startswith(b"RLF1", at)]
         batch = rng.choice([at for at in frames if data[at + 8] == 1])
         end = batch + 64 + int.from_bytes(data[batch + 12 : batch + 16], "little")
-        entries = batch + 128
+        entries = batch + 136
         # The parts are the segment header, the frame header, the batch header, the entries and the
         # last row of the entry table.
         parts = [

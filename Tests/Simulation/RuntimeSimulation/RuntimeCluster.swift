@@ -9,6 +9,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   let workload: Clients
   let oracle: RuntimeOracle
   let archive: ArchiveSimulation?
+  private let times: TimeOracle
   let nodes: TestCluster<Clients.Node>
   /// The names of the tasks that have not finished.
   private(set) var unfinishedTasks: [String] = []
@@ -29,6 +30,8 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     random = SplitMix64(seed: seed)
     let archive = plan.archives ? ArchiveSimulation(oracle, seed: seed &+ 2) : nil
     self.archive = archive
+    let times = TimeOracle(plan, oracle, seed: seed &+ 3)
+    self.times = times
     nodes = try TestCluster(nodes: plan.nodes, seed: seed, in: oracle.world) {
       var configuration = $0
       configuration.options = plan.options
@@ -36,6 +39,10 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
       if seed % 5 == 0 { configuration.options.applyTimeSlice = .zero }
       configuration.logger = oracle.logger
       archive?.configure(&configuration)
+      configuration.options.willApply = { [checkArchive = configuration.options.willApply] in
+        checkArchive?($0)
+        times.willApply($0)
+      }
       // The Redis server waits for a leader itself.
       configuration.requestTimeout =
         workload is any RedisServerWorkload ? .zero : plan.leaderTimeout
@@ -68,6 +75,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     for action in actions {
       try advance(to: action.time)
       guard oracle.isPassing else { return }
+      times.stepClocks(nodes.host)
       try perform(action)
     }
     try advance(to: end)
@@ -158,7 +166,10 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     didStart(node)
   }
 
-  func didStart(_ node: NodeID) { workload.didStart(nodes[node], on: nodes.host(of: node)) }
+  func didStart(_ node: NodeID) {
+    times.set(nodes.host(of: node), of: node)
+    workload.didStart(nodes[node], on: nodes.host(of: node))
+  }
 
   private func resetConnections(of node: NodeID) {
     for peer in nodes.nodes where peer != node {

@@ -28,6 +28,7 @@ enum RuntimeEvent: String, SimulationEvent, CaseIterable {
   case archivePruning = "prunings of restore points"
   case archiveGap = "archives with a gap"
   case election = "elections won"
+  case entryFromWrongClock = "entries from a leader with a wrong clock"
   case transfer = "leadership transfers"
   case membershipChange = "membership changes"
   case upgrade = "runs with a rolling upgrade"

@@ -38,6 +38,8 @@ final class RuntimeOracle: @unchecked Sendable {
   /// The trace hash covers the times of the traced events and the values that clients observed.
   private(set) var result: RunResult<RuntimeAction>
   private(set) var leaders: [Term: NodeID] = [:]
+  /// The time of each term's election, in nanoseconds.
+  private(set) var electionTimes: [Term: UInt64] = [:]
   /// The nodes whose removal or replacement was requested.
   var departingNodes: Set<NodeID> = []
   /// The error of each node's wall clock in milliseconds, if the workload has set one.
@@ -178,6 +180,7 @@ final class RuntimeOracle: @unchecked Sendable {
     guard message == "role changed", metadata["role"] == "leader" else { return }
     let (node, term) = (NodeID("\(metadata["node"]!)")!, Term("\(metadata["term"]!)")!)
     count(.election)
+    electionTimes[term] = electionTimes[term] ?? world.now
     if let other = leaders.updateValue(node, forKey: term), other != node {
       recordViolation("nodes \(other) and \(node) were both elected in term \(term)")
     }

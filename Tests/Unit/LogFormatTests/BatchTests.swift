@@ -257,12 +257,19 @@ struct BatchTests {
     #expect(errorCode { try Batch(patched(body, at: 24, with: Layout.indexMax - 1)) } == nil)
   }
 
+  @Test func outOfRangeLastIndexOrTimeIsRejected() {
+    let body = SampleBatch(BatchShape.termChanges.entries, compression: .none).body
+    #expect(errorCode { try Batch(patched(body, at: 24, with: Layout.indexMax)) } == .outOfRange)
+    let latest = patched(body, at: 64, with: Layout.indexMax)
+    #expect(errorCode { try Batch(latest) } == nil)
+    #expect(errorCode { try Batch(patched(latest, at: 60, with: UInt32(1))) } == .outOfRange)
+  }
+
   @Test func unknownCodecOrReservedBitsAreUnsupported() {
     let body = SampleBatch(BatchShape.one.entries, compression: .none).body
     #expect(errorCode { try Batch(patched(body, at: 4, with: UInt8(2))) } == .unsupported)
     #expect(errorCode { try Batch(patched(body, at: 5, with: UInt8(1))) } == .unsupported)
     #expect(errorCode { try Batch(patched(body, at: 6, with: UInt16(1))) } == .unsupported)
-    #expect(errorCode { try Batch(patched(body, at: 60, with: UInt32(1))) } == .unsupported)
   }
 
   @Test func truncatedBodyIsRejected() {
@@ -299,6 +306,8 @@ struct BatchTests {
       #expect(errorCode { try wrong.rows() } == .inconsistent)
       #expect(errorCode { try wrong.entries() } == .inconsistent)
     }
+    let afterLastTime = try patchedRow(.termChanges, 3, at: 12, with: 1)
+    #expect(errorCode { try afterLastTime.rows() } == .inconsistent)
     let wrongChecksum = try patchedRow(.termChanges, 1, at: 8, with: 0)
     #expect(errorCode { try wrongChecksum.entries() } == .badChecksum)
     #expect(errorCode { try wrongChecksum.entries(in: 41...41) } == nil)

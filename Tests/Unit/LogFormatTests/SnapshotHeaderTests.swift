@@ -15,16 +15,16 @@ import Testing
   @Test(arguments: [
     LogPosition(), LogPosition(term: 2, index: 9), LogPosition(term: 6, index: 69),
   ])
-  func boundaryRoundTripsInFormat12(_ boundary: LogPosition) throws {
+  func boundaryAndTimeRoundTrip(_ boundary: LogPosition) throws {
     var header = header
-    header.boundary = boundary
+    (header.boundary, header.time) = (boundary, LogTime(milliseconds: 9))
     let bytes = header.encoded
     #expect(try SnapshotHeader(decoding: bytes.span) == header)
-    let fields = [14, 80, 88].map { UInt64(bytes.array[$0]) }
-    #expect(fields == [2, 70 - boundary.index, boundary.term])
+    let fields = [80, 88, 96].map { UInt64(bytes.array[$0]) }
+    #expect(fields == [70 - boundary.index, boundary.term, 9])
   }
 
-  @Test func headerWithoutRetainedEntriesKeepsFormat10() {
+  @Test func headerWithoutRetainedEntriesHasNoBoundary() {
     let bytes = header.encoded.array
     #expect(header.boundary == header.position)
     #expect(bytes[14] == 0 && bytes[76..<104].allSatisfy { $0 == 0 })

@@ -6,7 +6,7 @@ import Testing
 /// Every possible input to the recovery decision table.
 enum EvidenceCombinations {
   private static let flagged: [Evidence] = [false, true].flatMap {
-    [.watermark(isNewerFormat: $0), .snapshot(isMissing: $0)]
+    [.watermark(isUnsupportedFormat: $0), .snapshot(isMissing: $0)]
   }
 
   static let breaks: [BreakFacts] = BreakShape.allCases.flatMap { shape in
@@ -293,7 +293,7 @@ struct DecisionTableTests {
     }
     #expect(Verdict.decide(.unlisted(.invalidHeader, isLive: true)) == .orphan)
     #expect(Verdict.decide(.unlisted(.otherGroup, isLive: true)) == .foreign)
-    #expect(Verdict.decide(.unlisted(.newerFormat, isLive: true)) == .unsupported)
+    #expect(Verdict.decide(.unlisted(.unsupportedFormat, isLive: true)) == .unsupported)
   }
 
   /// Verdict U: an interrupted operation, such as a copy-forward, left a file that the log does not
@@ -312,12 +312,12 @@ struct DecisionTableTests {
   }
 
   /// Verdict W: a file has a newer major version or uses an unknown incompatible feature.
-  @Test func newerFormatIsUnsupported() {
-    #expect(Verdict.decide(.header(.newerFormat)) == .unsupported)
-    #expect(Verdict.decide(.unlisted(.newerFormat, isLive: false)) == .unsupported)
+  @Test func otherFormatIsUnsupported() {
+    #expect(Verdict.decide(.header(.unsupportedFormat)) == .unsupported)
+    #expect(Verdict.decide(.unlisted(.unsupportedFormat, isLive: false)) == .unsupported)
     #expect(Verdict.decide(.unknownKind) == .unsupported)
-    #expect(manifestVerdict(.newerFormat, .clean) == .unsupported)
-    #expect(voteVerdict(.usable, .newerFormat) == .unsupported)
+    #expect(manifestVerdict(.unsupportedFormat, .clean) == .unsupported)
+    #expect(voteVerdict(.usable, .unsupportedFormat) == .unsupported)
     #expect(Verdict.unsupported.preventsOpen && Verdict.unsupported.severity == .refused)
   }
 
@@ -526,28 +526,30 @@ struct DecisionPropertyTests {
 
   // MARK: Manifest and vote copies
 
-  @Test func newerFormatInAnyCopyIsUnsupported() {
-    let manifests = EvidenceCombinations.manifests.filter { $0.copies.contains(.newerFormat) }
+  @Test func otherFormatInAnyCopyIsUnsupported() {
+    let manifests = EvidenceCombinations.manifests.filter { $0.copies.contains(.unsupportedFormat) }
     #expect(manifests.count == 13 * 16)
     for facts in manifests { #expect(facts.verdict == .unsupported, "\(facts)") }
-    let votes = EvidenceCombinations.votes.filter { $0.copies.contains(.newerFormat) }
+    let votes = EvidenceCombinations.votes.filter { $0.copies.contains(.unsupportedFormat) }
     #expect(votes.count == 9 * 3)
     for facts in votes { #expect(facts.verdict == .unsupported, "\(facts)") }
     for evidence in [
-      Evidence.header(.newerFormat), .unlisted(.newerFormat, isLive: false), .unknownKind,
+      Evidence.header(.unsupportedFormat), .unlisted(.unsupportedFormat, isLive: false),
+      .unknownKind,
     ] {
       #expect(Verdict.decide(evidence) == .unsupported)
     }
   }
 
-  @Test func onlyNewerFormatsAreUnsupported() {
+  @Test func onlyOtherFormatsAreUnsupported() {
     let unsupported = EvidenceCombinations.all.count { Verdict.decide($0) == .unsupported }
     #expect(unsupported == 13 * 16 + 9 * 3 + 5)
   }
 
   @Test func referenceToMissingEditMakesUsableManifestCorrupt() {
     let withMissingEdit = EvidenceCombinations.manifests.filter { facts in
-      facts.referencesMissingEdit && !facts.copies.contains(.newerFormat) && !facts.hasReadError
+      facts.referencesMissingEdit && !facts.copies.contains(.unsupportedFormat)
+        && !facts.hasReadError
         && (facts.copies.contains(.clean) || facts.copies.contains(.corruptTail))
     }
     #expect(withMissingEdit.count == (16 - 4) * 4 * 2)

@@ -11,13 +11,13 @@ import Testing
   import Foundation
 #endif
 
-/// A checked-in log directory in format version 1, with the `.expected` file that describes it.
+/// A checked-in log directory in format version 2, with the `.expected` file that describes it.
 ///
 /// Tests must never modify these files. Copy the directory before opening it for writing.
 struct GoldenDirectory {
-  /// Every directory under `Golden/version-1`.
+  /// Every directory under `Golden/version-2`.
   static let names = ["clean", "compacted", "killed", "terms", "torn", "voted"]
-  static let root = FilePath(#filePath).removingLastComponent().appending("Golden/version-1").string
+  static let root = FilePath(#filePath).removingLastComponent().appending("Golden/version-2").string
 
   let directory: POSIXDirectory
   private let expected: [String]
@@ -72,13 +72,13 @@ extension StorageFile {
 }
 
 extension Verdict.Severity {
-  /// The severity as a line of an `.expected` file, where `recoverable` is spelled `mended`.
-  var goldenLine: String { self == .recoverable ? "severity mended" : "severity \(self)" }
+  /// The severity as a line of an `.expected` file.
+  var goldenLine: String { "severity \(self)" }
 }
 
 extension Entry {
   /// The entry as a line of an `.expected` file.
-  var goldenLine: String { "entry \(index) \(term) \(kind) \(Hex.string(checksum))" }
+  var goldenLine: String { "entry \(index) \(term) \(time) \(kind) \(Hex.string(checksum))" }
   var goldenPayloadLine: String { "payload \(index) \(Data(payload.array).base64EncodedString())" }
 }
 

@@ -3,7 +3,7 @@ import LogFormat
 import LogRecovery
 import Testing
 
-/// Checks encoding and decoding against fixed bytes in format version 1.
+/// Checks encoding and decoding against fixed bytes in format version 2.
 ///
 /// The bytes come from an independent implementation of `Docs/Internals/Format.md` in another
 /// language, so these tests also verify that document. Never regenerate the bytes with the encoder
@@ -12,6 +12,7 @@ import Testing
   private static let group = UID(high: 0x0123_4567_89AB_CDEF, low: 0xFEDC_BA98_7654_3210)
   private static let incarnation = UID(high: 0x0F1E_2D3C_4B5A_6978, low: 0x8796_A5B4_C3D2_E1F0)
   private static let salt: UInt64 = 0x5A17_5A17_0000_0001
+  private static let time = LogTime(milliseconds: 1_800_000_000_000)
   private static let seed = FrameSeed(salt: salt)
 
   private static func header(
@@ -59,7 +60,7 @@ import Testing
   @Test func segmentHeaderMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """
-      524c5345 474d5401 6bf76128 01000000 00000000 00000000 00000000 01000000 efcdab89
+      524c5345 474d5401 7facd7bd 02000000 00000000 00000000 00000000 01000000 efcdab89
       67452301 10325476 98badcfe b1000000 00000000 b2000000 00000000 02000000 175a175a
       0d000000 00000000 97000000 00000000 06 00..4096
       """)
@@ -68,11 +69,12 @@ import Testing
   }
 
   private static let entries = [
-    Entry(index: 41, term: 7, kind: .data, payload: Bytes("hello")),
-    Entry(index: 42, term: 7, kind: .noop, payload: Bytes()),
-    Entry(index: 43, term: 8, kind: .configuration, payload: [13, 10, 0]),
+    Entry(index: 41, term: 7, time: time, kind: .data, payload: Bytes("hello")),
+    Entry(index: 42, term: 7, time: time, kind: .noop, payload: Bytes()),
     Entry(
-      index: 44, term: 8, kind: EntryKind(rawValue: 200),
+      index: 43, term: 8, time: time + .milliseconds(1), kind: .configuration, payload: [13, 10, 0]),
+    Entry(
+      index: 44, term: 8, time: time + .seconds(70), kind: EntryKind(rawValue: 200),
       payload: Bytes([UInt8](repeating: 0, count: 1000))),
   ]
 
@@ -81,17 +83,15 @@ import Testing
   @Test func batchMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """
-      524c4631 5e35acf1 01010000 60040000 03000000 02000000 09000000 00000000 01efcdab
-      97663349 01000000 01000000 29000000 00000000 00000000 00000000 97663349 00000000
+      524c4631 3691aadf 01010000 78040000 03000000 02000000 09000000 00000000 01efcdab
+      97e5315d 01000000 01000000 29000000 00000000 00000000 00000000 97e5315d 00000000
       efcdab89 67452301 10325476 98badcfe 29000000 00000000 07000000 00000000 04000000
-      f0030000 f0030000 612ed900 08c14154 00000000 68656c6c 6f0d0a 00..1136 01000000
-      05000000 4cbb719a 02000000 00000000 00000000 03010000 03000000 8d58fbd9 c8010000
-      e8030000 57da4dd8 a5..4096
+      f0030000 f0030000 612ed900 8ccf8afa 70110100 00505c18 a3010000 68656c6c 6f0d0a
+      00..1144 01000000 05000000 4cbb719a 00000000 02000000 00000000 00000000 00000000
+      03010000 03000000 8d58fbd9 01000000 c8010000 e8030000 57da4dd8 70110100 a5..4096
       """)
     var builder = BatchBuilder(group: Self.group, firstIndex: 41)
-    for entry in Self.entries {
-      builder.append(entry.payload.span, kind: entry.kind, term: entry.term)
-    }
+    for entry in Self.entries { builder.append(entry) }
     let frame = Frame(
       kind: .batch, ordinal: 3, durableOrdinal: 2, manifestEdit: 9, previousChecksum: 0xABCD_EF01,
       skip: 1, truncateAfter: 41)
@@ -138,25 +138,26 @@ import Testing
   @Test func compressedBatchDecodesFromGoldenBytes() throws {
     let golden = try parseHex(
       """
-      239ef827 01000000 efcdab89 67452301 10325476 98badcfe 32000000 00000000 09000000
-      00000000 02000000 19000000 0d000000 b9a6e01f 10aee2fe 00000000 4c616263 64040050
-      65666768 69010000 00140000 00b3806b c0010000 00050000 007a9034 5f
+      2e4ba933 01000000 efcdab89 67452301 10325476 98badcfe 32000000 00000000 09000000
+      00000000 02000000 19000000 0d000000 b9a6e01f ad6140ef 02000000 00505c18 a3010000
+      4c616263 64040050 65666768 69010000 00140000 00b3806b c0000000 00010000 00050000
+      007a9034 5f020000 00
       """)
     let batch = try Batch(golden)
     try batch.verify()
     #expect(batch.header.codec == .lz4)
     #expect(
       try batch.entries() == [
-        Entry(index: 50, term: 9, payload: Bytes("abcdabcdabcdabcdabcd")),
-        Entry(index: 51, term: 9, payload: Bytes("efghi")),
+        Entry(index: 50, term: 9, time: Self.time, payload: Bytes("abcdabcdabcdabcdabcd")),
+        Entry(index: 51, term: 9, time: Self.time + .milliseconds(2), payload: Bytes("efghi")),
       ])
   }
 
   @Test func segmentFooterMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """
-      524c464f 4f545201 1ceeef15 02000000 02000000 37ab939b 00400000 00000000 03000000
-      03eeffc0 96000000 00000000 06000000 00000000 01576ed1 00000000 92f0cb60 01000000
+      524c464f 4f545201 a0e1f3a8 02000000 02000000 37ab939b 00400000 00000000 03000000
+      03eeffc0 96000000 00000000 06000000 00000000 01576ed1 00000000 86ab7df5 02000000
       00000000 00000000 00000000 00000000 efcdab89 67452301 10325476 98badcfe a1000000
       00000000 a2000000 00000000 01000000 175a175a 0c000000 00000000 65000000 00000000
       05000000 00000000 00000000 00000000 00000000 00000000 65000000 00000000 05000000
@@ -179,7 +180,12 @@ import Testing
 
   private static let end = SegmentEnd(
     ordinal: 3, offset: 16_384, index: 150, term: 6, checksum: 0xC0FF_EE03,
-    termRuns: [TermRun(firstIndex: 101, term: 5), TermRun(firstIndex: 130, term: 6)])
+    termRuns: [TermRun(firstIndex: 101, term: 5), TermRun(firstIndex: 130, term: 6)], times: times)
+  private static var times: SegmentTimes {
+    var times = SegmentTimes()
+    for last in [time + .seconds(5), time] { times.add(last) }
+    return times
+  }
   private static let emptyEnd = SegmentEnd(
     ordinal: 0, offset: 4096, index: 150, term: 6, checksum: copiedForward.checksum, termRuns: [])
   private static let seal = SegmentSeal(size: 20_480, digest: 0xD16E_5701)
@@ -206,32 +212,29 @@ import Testing
   @Test func manifestMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """
-      524c4d41 4e494601 6e86f5f8 01000000 00000000 00000000 00000000 00000000 efcdab89
+      524c4d41 4e494601 8783bd66 02000000 00000000 00000000 00000000 00000000 efcdab89
       67452301 10325476 98badcfe 78695a4b 3c2d1e0f f0e1d2c3 b4a59687 1e 00..512
-      524c4531 0b6f080a b7010000 6e86f5f8 1e000000 00000000 01efcdab 89674523 01103254
+      524c4531 54132694 d9010000 8783bd66 1e000000 00000000 01efcdab 89674523 01103254
       7698badc fe78695a 4b3c2d1e 0ff0e1d2 c3b4a596 87022900 00000000 000007b0 00000000
       0000022a 00000000 00000008 b0000000 00000007 78000000 00000000 05000000 00000000
       04a10000 00000000 00a20000 00000000 000c0000 00000000 00010000 00175a17 5a650000
-      00000000 00050000 00000000 0092f0cb 60000000 10000000 00000300 00000303 00000000
-      40000000 00000096 00000000 00000006 00000000 00000003 eeffc002 00000065 00000000
-      00000005 00000000 00000082 00000000 00000006 00000000 00000000 50000000 00000001
-      576ed104 b1000000 00000000 b2000000 00000000 0d000000 00000000 02000000 175a175a
-      97000000 00000000 06000000 00000000 6bf76128 01007000 00000000 00010000 00050000
-      00000010 00000000 00009600 00000000 00000600 00000000 00006bf7 61280000 000004c1
-      00000000 000000c2 00000000 0000000e 00000000 00000003 00000017 5a175a97 00000000
-      00000006 00000000 0000006a f7c40200 00000100 00000000 02000000 00090b00 00000000
-      00005a00 00000000 000003c1 00000000 000000c2 00000000 00000002 000000 a5..1024
-      00..4096
+      00000000 00050000 00000000 0086ab7d f5000000 10000000 00000300 00000303 00000000
+      40000000 00000096 00000000 00000006 00000000 00000003 eeffc000 505c18a3 01000088
+      635c18a3 01000000 02000000 65000000 00000000 05000000 00000000 82000000 00000000
+      06000000 00000000 00500000 00000000 01576ed1 04b10000 00000000 00b20000 00000000
+      000d0000 00000000 00020000 00175a17 5a970000 00000000 00060000 00000000 007facd7
+      bd010070 00000000 00000100 00000500 00000000 10000000 00000096 00000000 00000006
+      00000000 0000007f acd7bd00 00000000 00000000 00000000 00000001 00000000 04c10000
+      00000000 00c20000 00000000 000e0000 00000000 00030000 00175a17 5a970000 00000000
+      00060000 00000000 007eac72 97000000 01000000 00000200 00000009 0b000000 00000000
+      5a000000 00000000 03c10000 00000000 00c20000 00000000 00020000 00a5a5a5 a5a5a5a5
+      a5a5a5a5 a5a5a5a5 00..4096
       """)
-    let image = ManifestImage(state: Self.state, number: 30, preallocation: 0, minor: 0)
+    let image = ManifestImage(state: Self.state, number: 30, preallocation: 0)
     #expect(hexDump(image.bytes) == hexDump(golden))
     let scan = try ManifestCopy.scan(golden)
     #expect(scan.state == Self.state)
     #expect(scan.lastEditNumber == 30 && scan.isClean && scan.isWritable)
-    #expect(!scan.expectsWatermark)
-    #expect(
-      try ManifestCopy.scan(ManifestImage(state: Self.state, number: 30, preallocation: 0).bytes)
-        .expectsWatermark)
   }
 
   /// Checks the encoding of the manifest changes `ended`, `sealed`, `dropped` and `deleted`. The
@@ -239,13 +242,14 @@ import Testing
   @Test func manifestEditMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """
-      524c4531 9daf0769 cb000000 0df0feca 1f000000 00000000 05a10000 00000000 00a20000
+      524c4531 e163460d ed000000 0df0feca 1f000000 00000000 05a10000 00000000 00a20000
       00000000 00030000 00004000 00000000 00960000 00000000 00060000 00000000 0003eeff
-      c0020000 00650000 00000000 00050000 00000000 00820000 00000000 00060000 00000000
-      000005b1 00000000 000000b2 00000000 00000000 00000000 10000000 00000096 00000000
-      00000006 00000000 0000006b f7612800 00000001 06a10000 00000000 00a20000 00000000
-      00005000 00000000 0001576e d108a100 00000000 0000a200 00000000 00000a0b 00000000
-      0000005a 00000000 000000 a5..512
+      c000505c 18a30100 0088635c 18a30100 00000200 00006500 00000000 00000500 00000000
+      00008200 00000000 00000600 00000000 00000005 b1000000 00000000 b2000000 00000000
+      00000000 00100000 00000000 96000000 00000000 06000000 00000000 7facd7bd 00000000
+      00000000 00000000 00000000 01000000 000106a1 00000000 000000a2 00000000 00000000
+      50000000 00000001 576ed108 a1000000 00000000 a2000000 00000000 0a0b0000 00000000
+      005a0000 00000000 00 a5..512
       """)
     let edit = ManifestEdit(
       number: 31,
@@ -267,9 +271,9 @@ import Testing
   @Test func watermarkMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """
-      524c574d 41524b01 b0e5dff5 01000100 09000000 00000000 01000000 00000000 02000000
+      524c574d 41524b01 60297423 02000000 09000000 00000000 01000000 00000000 02000000
       00000000 03000000 00000000 04000000 00000000 11000000 03000000 06000000 00000000
-      96000000 00000000 05000000 00000000 8c000000 00000000 1f000000 00000000 00..512
+      96000000 00000000 05000000 00000000 8c000000 00000000 1f 00..512
       """)
     var record = WatermarkRecord(incarnation: UID(high: 1, low: 2))
     (record.generation, record.segment, record.ordinal) = (9, UID(high: 3, low: 4), 17)
@@ -284,10 +288,10 @@ import Testing
   @Test func memberVoteFileMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """
-      524c564f 54450001 fd424fc4 01000100 0c000000 00000000 07000000 00000000 03000000
+      524c564f 54450001 2d8ee412 02000000 0c000000 00000000 07000000 00000000 03000000
       00000000 01000000 00000000 01000000 00000000 02000000 00000000 03000000 00000000
       04000000 00000000 02010000 00000000 07000000 00000000 06000000 00000000 96000000
-      00000000 1f000000 00000000 00..512
+      00000000 1f 00..512
       """)
     let vote = VoteFile(
       generation: 12, state: HardState(term: 7, vote: 3), incarnation: UID(high: 1, low: 2),
@@ -301,7 +305,7 @@ import Testing
   @Test func voteFileMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """
-      524c564f 54450001 827a3b20 01000000 0c000000 00000000 07000000 00000000 03000000
+      524c564f 54450001 6b7f73be 02000000 0c000000 00000000 07000000 00000000 03000000
       00000000 01000000 00000000 78695a4b 3c2d1e0f f0e1d2c3 b4a59687 efcdab89 67452301
       10325476 98badcfe 00..512
       """)
@@ -315,7 +319,7 @@ import Testing
   @Test func voteFileWithoutVoteMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """
-      524c564f 54450001 67ba8360 01000000 0d000000 00000000 08000000 00000000 00000000
+      524c564f 54450001 8ebfcbfe 02000000 0d000000 00000000 08000000 00000000 00000000
       00000000 00000000 00000000 78695a4b 3c2d1e0f f0e1d2c3 b4a59687 efcdab89 67452301
       10325476 98badcfe 00..512
       """)

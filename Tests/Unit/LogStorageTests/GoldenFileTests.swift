@@ -6,7 +6,7 @@ import LogStorage
 import TestSupport
 import Testing
 
-/// Checks that logs written in format version 1 can still be read, opened and appended to.
+/// Checks that logs written in format version 2 can still be read, opened and appended to.
 ///
 /// `Golden/README.md` describes each directory and how it was generated.
 @Suite struct GoldenFileTests {
@@ -70,9 +70,9 @@ import Testing
     let first = log.firstIndex
     var entries = try log.read(first...log.appendedIndex, bytesMax: .max)
     #expect(entries.map(\.goldenLine) == golden.expectedLines("entry"))
-    let index = try await log.append(Bytes("appended to version 1"))
+    let index = try await log.append(Bytes("appended to version 2"))
     entries.append(try log.read(index))
-    #expect(entries.last?.payload.text == "appended to version 1")
+    #expect(entries.last?.payload.text == "appended to version 2")
     try await log.close()
 
     let directory = try POSIXDirectory(path: copy.path)
@@ -147,7 +147,7 @@ import Testing
     let votes = try DirectoryEvidence.collect(voted.directory).votes.map { $0.file?.state }
     #expect(votes == [HardState(term: 6, vote: 4), HardState(term: 3, vote: 2)])
     #expect(try FormatFeatures(voted.directory).seals == [false, false])
-    #expect(voted.expectedLines("severity") == ["severity mended"])
+    #expect(voted.expectedLines("severity") == ["severity recoverable"])
     #expect(voted.hardStateLine == HardState(term: 6, vote: 4).goldenLine)
   }
 

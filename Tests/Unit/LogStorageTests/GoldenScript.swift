@@ -34,6 +34,7 @@ final class GoldenScript {
   private(set) var entries: [Entry] = []
   private(set) var firstIndex: LogIndex = 1
   private(set) var hardState = HardState()
+  private var time = LogTime(milliseconds: 1_800_000_000_000)
 
   init(_ name: String) throws {
     fixture = try Self.open(SimulatedDisk(), session: 1, .none)
@@ -58,8 +59,11 @@ final class GoldenScript {
   // MARK: Requests
 
   private func append(_ payload: Bytes, kind: EntryKind = .data, term: Term) throws {
+    // The clock is set back by an hour in term 8.
+    time += term == 8 ? .seconds(-3600) : .milliseconds(7)
+    fixture.engine.setTime(fromClock: time)
     let index = try fixture.engine.append(payload.span, kind: kind, term: term).index
-    entries.append(Entry(index: index, term: term, kind: kind, payload: payload))
+    entries.append(Entry(index: index, term: term, time: time, kind: kind, payload: payload))
   }
 
   private func truncate(after index: LogIndex) throws {

@@ -37,6 +37,8 @@ import Testing
     withTerm.stateBytesMax = 78
     withTerm.clusterName = ClusterName("shard é")
     withTerm.supportedVersion = 90
+    withTerm.clock = LogTime(milliseconds: 1 << 41)
+    withTerm.requestTime = 1 << 33
     withTerm.declinesLeadership = true
     withTerm.isRecipientRolledBack = true
     for hello in [

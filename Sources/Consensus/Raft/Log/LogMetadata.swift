@@ -14,12 +14,15 @@ public struct SnapshotInfo: Hashable, Sendable {
   public var uid: UID
   /// The file size in bytes. Must be positive.
   public var bytes: Int
+  /// The time of the log when the snapshot was taken. The core does not use it.
+  public var time: LogTime
 
   /// Creates the metadata for a snapshot file. The boundary defaults to `position`.
   public init(
     position: LogPosition, configuration: ConfigurationEntry, uid: UID, bytes: Int,
-    boundary: LogPosition? = nil
+    boundary: LogPosition? = nil, time: LogTime = .epoch
   ) {
+    self.time = time
     self.position = position
     self.boundary = boundary ?? position
     self.configuration = configuration

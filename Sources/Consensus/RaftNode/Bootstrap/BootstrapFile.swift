@@ -57,7 +57,7 @@ package struct BootstrapFile: Hashable, Sendable {
     }
     let major = try reader.u16()
     guard major == FormatVersion.major else {
-      throw FormatError(.unsupported, "unsupported format version \(major)", at: 12)
+      throw FormatVersion.error(for: "bootstrap file", major: major)
     }
     try reader.skip(2)
     incarnation = try reader.uid()

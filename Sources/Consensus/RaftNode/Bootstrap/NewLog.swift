@@ -7,8 +7,8 @@ import Raft
 
 /// Writes a data directory that continues the entries of another log under a new group ID.
 ///
-/// Quorum recovery and restore use it. Entries keep their indices, terms and payloads, because
-/// state machines refer to them. The caller must discard the directory if writing fails.
+/// Quorum recovery and restore use it. Entries keep their indices, terms, times and payloads,
+/// because state machines refer to them. The caller must discard the directory if writing fails.
 package struct NewLog: ~Copyable {
   /// The number of bytes that are queued before a sync.
   private static let pendingBytesMax = 8 << 20
@@ -22,6 +22,8 @@ package struct NewLog: ~Copyable {
   private var engine: LogEngine
   private var driver: SynchronousDriver
   private var pendingBytes = 0
+  /// The last time in the copied log.
+  private var time: LogTime
 
   package var group: UID { engine.group }
 
@@ -30,6 +32,7 @@ package struct NewLog: ~Copyable {
   /// - Parameters:
   ///   - directory: An empty directory.
   ///   - boundary: The entry after which the log starts.
+  ///   - time: The time of the snapshot that the log continues, if there is one.
   ///   - ancestor: The group ID of the old log, the last entry to copy and the highest known term.
   ///   - node: The only member of the new cluster and its cluster name, or `nil` for a standalone
   ///     log.
@@ -37,7 +40,7 @@ package struct NewLog: ~Copyable {
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings.
   package init(
-    in directory: any StorageDirectory, after boundary: LogPosition,
+    in directory: any StorageDirectory, after boundary: LogPosition, time: LogTime?,
     continuing ancestor: (group: UID, lastIndex: LogIndex, term: Term),
     as node: (id: NodeID, address: String, clusterName: ClusterName?)?, options: EngineOptions,
     seed: UInt64,
@@ -62,6 +65,7 @@ package struct NewLog: ~Copyable {
     }
     self.directory = directory
     self.boundary = boundary
+    self.time = time ?? .epoch
     self.random = random
     self.engine = engine
     self.driver = driver
@@ -78,6 +82,7 @@ package struct NewLog: ~Copyable {
   package mutating func append(_ entries: [Entry]) throws {
     let batch = try Batch(encoding: entries, group: group, compression: compression)
     let ticket = try engine.append(batch, from: entries[0].index)
+    time = batch.header.lastTime
     pendingBytes += batch.bytes.count + Layout.page
     guard pendingBytes >= Self.pendingBytesMax else { return }
     pendingBytes = 0
@@ -90,8 +95,12 @@ package struct NewLog: ~Copyable {
     if let member {
       let index = engine.lastIndex + 1
       let members = try Configuration([member]).encoded
-      try append([Entry(index: index, term: term, kind: .configuration, payload: members)])
-      if let command { try append([Entry(index: index + 1, term: term, payload: command)]) }
+      try append([
+        Entry(index: index, term: term, time: time, kind: .configuration, payload: members)
+      ])
+      if let command {
+        try append([Entry(index: index + 1, term: term, time: time, payload: command)])
+      }
     }
     let ticket = try engine.close()
     try driver.run(&engine, untilDurable: ticket)
@@ -105,7 +114,7 @@ package struct NewLog: ~Copyable {
     let header = SnapshotHeader(
       group: group, uid: UID(using: &random), name: name, configurationIndex: configurationIndex,
       configuration: try member.map { try Configuration([$0]).encoded } ?? Bytes(),
-      boundary: member == nil ? nil : boundary)
+      boundary: member == nil ? nil : boundary, time: time)
     var writer = SnapshotWriter()
     var executor = DiskExecutor(directory: directory)
     try executor.run(writer.begin(header))

@@ -78,7 +78,7 @@ extension NodeOpener {
       throw error.code == .unsupported
         ? LogError(
           .unsupported,
-          "\(path) was written by a newer version (\(error.message)); upgrade to open it")
+          "\(path): \(error.message)")
         : LogError(
           .corrupt,
           "\(path) is corrupt: \(error.message). This node may have agreed to bootstrap a cluster. "

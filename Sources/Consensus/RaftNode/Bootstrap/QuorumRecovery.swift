@@ -246,7 +246,8 @@ package struct QuorumRecovery: Sendable {
     seed: UInt64, reporter: StorageReporter, progress: (LogIndex) -> Void = { _ in }
   ) throws(LogError) -> UID {
     var log = try NewLog(
-      in: target, after: boundary, continuing: (group, last.index, term),
+      in: target, after: boundary, time: survivor.snapshot?.info.time,
+      continuing: (group, last.index, term),
       as: (id, address, clusterName),
       options: options.engine, seed: seed, reporter: reporter)
     defer { log.reportWarnings(to: reporter) }

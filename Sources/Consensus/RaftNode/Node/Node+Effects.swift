@@ -98,6 +98,7 @@ extension Node {
       preconditionFailure("the current event does not carry the segment to adopt")
     }
     didAppend(batchBytes: segment.info.bytes)
+    clock.observe(segment.lastTime, at: now)
     let ticket = receiver.adopt(segment, append, isWaitingForSpace: isWaitingForSpace, &state)
     if ticket != nil || isWaitingForSpace { writes.begin(write, ticket) }
   }
@@ -128,6 +129,7 @@ extension Node {
     case (.configuration(let configuration), _):
       return [encoded(PayloadBatch([configuration.encoded], kind: .configuration), slice)]
     case (.received, .packet(let packet)):
+      if let last = packet.batches.last { clock.observe(last.header.lastTime, at: now) }
       return state.haltingOnCorruption { () throws(FormatError) in
         var accepted: [StoredBatch] = []
         for batch in packet.batches where batch.header.indices.overlaps(slice.indices) {
@@ -142,7 +144,8 @@ extension Node {
 
   private func encoded(_ entries: PayloadBatch, _ slice: LogSlice) -> StoredBatch {
     let batch = entries.encoded(
-      at: slice.first, term: slice.lastPosition.term, group: group, engine.options.compression)
+      at: slice.first, term: slice.lastPosition.term, time: clock.time(at: now), group: group,
+      engine.options.compression)
     return StoredBatch(batch, batch.header.indices)
   }
 
@@ -164,7 +167,8 @@ extension Node {
       guard case .entries(let entries) = attachment else {
         preconditionFailure("the current event does not carry the proposal to forward")
       }
-      let batch = entries.encoded(at: 1, term: 0, group: group, engine.options.compression)
+      let batch = entries.encoded(
+        at: 1, term: 0, time: .epoch, group: group, engine.options.compression)
       effect = .send(Packet(envelope, batches: [batch]))
     case .chunk(let chunk):
       switch sender.decide(
@@ -305,11 +309,11 @@ extension Node {
       group: group, uid: UID(using: &state.random), name: name,
       configurationIndex: configuration.index,
       configuration: configuration.configuration.encoded,
-      boundary: boundary(at: index, firstRetained: firstRetained))
+      boundary: boundary(at: index, firstRetained: firstRetained), time: clock.time(at: now))
     state.snapshots.begin(
       SnapshotInfo(
         position: position, configuration: configuration, uid: header.uid, bytes: 0,
-        boundary: header.boundary))
+        boundary: header.boundary, time: header.time))
     schedule.didCapture()
     makeSpaceForSnapshot()
     state.effects.append(.saveSnapshot(header))

@@ -1,6 +1,7 @@
 package import LogBuffers
 package import LogFormat
 import LogIO
+package import LogRecovery
 import LogStorage
 package import Raft
 
@@ -33,6 +34,8 @@ package struct Node: ~Copyable {
   var writes = DurabilityTracker()
   /// Decides when the next snapshot is due.
   var schedule: SnapshotSchedule
+  /// Supplies the times of new entries. The driver sets its bounds between steps.
+  package var clock: LogClock
   /// The applied entries that the state machine still needs.
   var retention = Retention()
   /// The result of the last check of the quota and the disk's capacity.
@@ -84,12 +87,18 @@ package struct Node: ~Copyable {
     indirect case segment(VerifiedSegment)
   }
 
-  init(_ state: consuming NodeState, repairer: consuming Repairer, options: NodeOptions) {
+  init(
+    _ state: consuming NodeState, repairer: consuming Repairer, options: NodeOptions,
+    at now: Duration
+  ) {
     let (policy, newest) = (options.snapshots ?? SnapshotPolicy(), state.snapshots.newest)
     schedule = SnapshotSchedule(
       policy.adjustedForQuota(state.engine.options.bytesMax),
       bytesSinceSnapshot: state.engine.bytes(after: newest?.position.index ?? 0))
     recoveredLastIndex = state.engine.lastIndex
+    let endsWithSnapshot = state.engine.lastIndex <= newest?.position.index ?? 0
+    clock = LogClock(
+      continuing: (endsWithSnapshot ? newest?.time : nil) ?? state.engine.time, at: now)
     self.state = state
     self.repairer = repairer
     sender = FileSender(segmentBytesMin: options.segmentTransferBytesMin)
@@ -138,6 +147,9 @@ package struct Node: ~Copyable {
   ) -> EntrySource? {
     state.entries(from: index, through: last, bytesMax: bytesMax)
   }
+
+  /// See `LogEngine.timeSeek`.
+  package var timeSeek: TimeSeek { engine.timeSeek }
 
   // MARK: Stepping
 

@@ -125,7 +125,7 @@ package struct OpenedNode: ~Copyable {
     let state = NodeState(
       core: core, engine: engine, entryCache: cache, snapshots: store, applied: applied,
       random: SplitMix64(seed: nodeSeed))
-    return Node(state, repairer: repairer, options: options)
+    return Node(state, repairer: repairer, options: options, at: now)
   }
 
   /// The amount of the log that a node scrubs right after it starts.

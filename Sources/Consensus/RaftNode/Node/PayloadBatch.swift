@@ -33,12 +33,14 @@ struct PayloadBatch: Sendable {
     Layout.bodyHeader + batch.header.rawBytes + batch.header.count * Layout.tableRow
   }
 
-  /// Encodes the payloads as one batch of entries with the given term, starting at index `first`.
+  /// Encodes the payloads as one batch of entries with this term and time, starting at index `first`.
   /// The same encoding is used on disk and on the network.
-  func encoded(at first: LogIndex, term: Term, group: UID, _ compression: Compression) -> Batch {
+  func encoded(
+    at first: LogIndex, term: Term, time: LogTime, group: UID, _ compression: Compression
+  ) -> Batch {
     var builder = BatchBuilder(
       group: group, firstIndex: first, capacity: Layout.roundUpToPage(Layout.frameHeader + bytes))
-    for payload in payloads { builder.append(payload.span, kind: kind, term: term) }
+    for payload in payloads { builder.append(payload.span, kind: kind, term: term, time: time) }
     do throws(FormatError) {
       return try Batch(builder.finish(compression).takeBody())
     } catch {

@@ -63,7 +63,7 @@ struct ConfigurationRepair: ~Copyable {
     guard node.core.configurationIndex == 0, node.core.memberCount > 0 else { return }
     let entry = PayloadBatch(
       [node.core.status.configuration.configuration.encoded], kind: .configuration)
-    let batch = entry.encoded(at: 1, term: 0, group: node.engine.group, .none)
+    let batch = entry.encoded(at: 1, term: 0, time: .epoch, group: node.engine.group, .none)
     node.send(.repairReply(RepairReply(first: 0, compacted: 0)), [batch], to: peer)
   }
 

@@ -16,7 +16,7 @@ extension SnapshotInfo {
       configuration: ConfigurationEntry(
         index: header.configurationIndex,
         configuration: try Configuration(decoding: header.configuration.span)),
-      uid: header.uid, bytes: bytes, boundary: header.boundary)
+      uid: header.uid, bytes: bytes, boundary: header.boundary, time: header.time)
   }
 
   /// Returns whether this is the snapshot of a file that describes itself as `stored`.

@@ -22,13 +22,15 @@ package import LogFormat
 ///         68 16*b  recent boots, oldest first: counter, random value (u64 each)
 ///               2  a: length of the address
 ///               a  sender's address, UTF-8
-///               8  highest index that the recipient acknowledged in `observedTerm` (version 2)
-///               2  c: length of the client address (version 4)
+///               8  highest index that the recipient acknowledged in `observedTerm`
+///               2  c: length of the client address
 ///               c  sender's client address, UTF-8
-///               8  index of a committed configuration without the recipient, or 0 (version 4)
-///               8  size of the largest state that the sender has memory for, or 0 (version 4)
-///               1  n: size of the cluster name, or 0 (version 5)
+///               8  index of a committed configuration without the recipient, or 0
+///               8  size of the largest state that the sender has memory for, or 0
+///               1  n: size of the cluster name, or 0
 ///               n  cluster name, UTF-8
+///               8  sender's wall clock
+///               8  `requestTime`
 package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68
@@ -36,12 +38,12 @@ package struct Hello: Hashable, Sendable {
   package static let bootsMax = 16
   /// The maximum encoded size in bytes.
   package static let bytesMax =
-    fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 24 + 1 + ClusterName.bytesMax
+    fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 40 + 1 + ClusterName.bytesMax
   /// The maximum length of the address in bytes. A longer address is omitted from the handshake,
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
   /// The protocol versions that this build supports.
-  package static let supportedVersions: ClosedRange<UInt16> = 5...5
+  package static let supportedVersions: ClosedRange<UInt16> = 6...6
 
   package var versions: ClosedRange<UInt16>
   package var identity: PeerIdentity
@@ -69,6 +71,11 @@ package struct Hello: Hashable, Sendable {
   package var isRecipientRolledBack = false
   /// Whether the sender, which must be bootstrapped, is shutting down or stalled.
   package var declinesLeadership = false
+  /// The time on the sender's wall clock.
+  package var clock = LogTime.epoch
+  /// The monotonic time in milliseconds at which the connecting node sent its handshake. A reply
+  /// repeats it, so that the connecting node can tell how old `clock` may be.
+  package var requestTime: Int64 = 0
   /// The sender's address, or an empty string. A recipient that has no address for the sender uses
   /// this one to connect back.
   package var address: String
@@ -107,14 +114,14 @@ package struct Hello: Hashable, Sendable {
     }
     writer.u16(UInt16(address.utf8.count))
     for byte in address.utf8 { writer.u8(byte) }
-    if versions.upperBound >= 2 { writer.u64(acknowledgedIndex) }
-    if versions.upperBound >= 4 {
-      writer.u16(UInt16(clientAddress.utf8.count))
-      for byte in clientAddress.utf8 { writer.u8(byte) }
-      writer.u64(excludingConfiguration)
-      writer.u64(UInt64(stateBytesMax ?? 0))
-    }
-    if versions.upperBound >= 5 { writer.clusterName(clusterName) }
+    writer.u64(acknowledgedIndex)
+    writer.u16(UInt16(clientAddress.utf8.count))
+    for byte in clientAddress.utf8 { writer.u8(byte) }
+    writer.u64(excludingConfiguration)
+    writer.u64(UInt64(stateBytesMax ?? 0))
+    writer.clusterName(clusterName)
+    writer.u64(clock.milliseconds)
+    writer.u64(UInt64(bitPattern: requestTime))
     let checksum = writer.crc32c(4..<writer.count)
     writer.replace(at: 0, with: checksum)
     return writer.finish()
@@ -152,12 +159,17 @@ package struct Hello: Hashable, Sendable {
       boots.append(Boot(counter: try reader.counter(), random: try reader.u64()))
     }
     address = try Self.readAddress(&reader)
-    if newest >= 2 { acknowledgedIndex = try reader.counter() }
-    clientAddress = newest >= 4 ? try Self.readAddress(&reader) : ""
-    if newest >= 4 { excludingConfiguration = try reader.counter() }
-    let stateBytes = newest >= 4 ? try reader.u64() : 0
+    clientAddress = ""
+    // The rest depends on the version. `PeerRegistry` rejects the peer and names its versions.
+    guard versions.overlaps(Self.supportedVersions) else { return }
+    acknowledgedIndex = try reader.counter()
+    clientAddress = try Self.readAddress(&reader)
+    excludingConfiguration = try reader.counter()
+    let stateBytes = try reader.u64()
     stateBytesMax = stateBytes > 0 ? Int(clamping: stateBytes) : nil
-    if newest >= 5 { clusterName = try reader.clusterName() }
+    clusterName = try reader.clusterName()
+    clock = LogTime(milliseconds: try reader.counter())
+    requestTime = Int64(bitPattern: try reader.u64())
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "handshake has trailing bytes", at: reader.offset)
     }

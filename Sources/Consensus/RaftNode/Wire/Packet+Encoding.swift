@@ -236,5 +236,6 @@ extension ByteWriter {
     bytes(configuration.span)
     uid(info.uid)
     u64(UInt64(info.bytes))
+    u64(info.time.milliseconds)
   }
 }

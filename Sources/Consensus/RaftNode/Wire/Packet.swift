@@ -57,7 +57,7 @@ package import Raft
 ///     boot      counter, random value
 ///     epoch     index at which the member was added, boot?
 ///     snapshot  position, boundary position, configuration index, u32 configuration length,
-///               configuration, UID, file size
+///               configuration, UID, file size, time
 ///     segment   UID, position before the first entry, last position, file size, u32 digest
 package struct Packet: Sendable {
   static let version: UInt8 = 5

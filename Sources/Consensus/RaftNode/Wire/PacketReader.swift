@@ -135,7 +135,8 @@ struct PacketReader: ~Escapable {
     return SnapshotInfo(
       position: position,
       configuration: ConfigurationEntry(index: index, configuration: configuration),
-      uid: try reader.uid(), bytes: try size(), boundary: boundary)
+      uid: try reader.uid(), bytes: try size(), boundary: boundary,
+      time: LogTime(milliseconds: try reader.counter()))
   }
 
   @_lifetime(self: copy self)

@@ -1,5 +1,6 @@
 import DequeModule
 import LogFormat
+import LogRecovery
 import LogStorage
 import RaftNode
 
@@ -34,6 +35,7 @@ final class CommitSubscriptions: @unchecked Sendable {
   private var awaitingRetry: [Request] = []
   /// The requests with a deadline that were passed to the reader lane. Some may have completed.
   private var reading = Deque<Reply<CommittedPage>>()
+  private var seeking: [Reply<LogIndex>] = []
   private var isReaderStalled = false
 
   init(host: any NodeHost, io: NodeIO) {
@@ -69,6 +71,15 @@ final class CommitSubscriptions: @unchecked Sendable {
         }
         if !isScheduled { reply.fail(.stopped) }
       }
+    }
+  }
+
+  /// Completes `reply` with the result of a `TimeSeek`.
+  func seek(_ time: LogTime, _ reply: Reply<LogIndex>, context: some NodeContext) {
+    guard let seek = context.stage.member?.node.timeSeek else { return reply.fail(.stopped) }
+    guard !isReaderStalled else { return reply.fail(.readerStalled) }
+    seeking.append(reply)
+    host.execute(on: .reader) { [io] in reply.succeed(seek.startIndex(for: time, in: io.directory))
     }
   }
 
@@ -123,7 +134,9 @@ final class CommitSubscriptions: @unchecked Sendable {
   func failRequests(in outage: Outage?, isReaderStalled: Bool) {
     self.isReaderStalled = isReaderStalled
     if isReaderStalled { for reply in reading { reply.fail(.readerStalled) } }
+    if isReaderStalled { for reply in seeking { reply.fail(.readerStalled) } }
     reading.removeAll { !$0.isPending }
+    seeking.removeAll { !$0.isPending }
     guard let error = outage?.error, error.isFromRemovedNode else { return }
     for request in exchange(&awaitingCommit, with: []) { request.reply.fail(error) }
   }
@@ -132,6 +145,6 @@ final class CommitSubscriptions: @unchecked Sendable {
     for request in exchange(&awaitingCommit, with: []) { request.reply.fail(.stopped) }
     for request in exchange(&awaitingRetry, with: []) { request.reply.fail(.stopped) }
     // The lane completes these replies. Their callbacks may retain the node.
-    reading = []
+    (reading, seeking) = ([], [])
   }
 }

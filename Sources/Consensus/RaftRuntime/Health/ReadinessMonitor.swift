@@ -38,7 +38,6 @@ final class ReadinessMonitor: @unchecked Sendable {
   /// The time of the latest read index that has been applied.
   private var currentAt: Duration?
   private var isCurrent = false
-  private var nextMembershipQuery = Duration.zero
   private var wasMember = false
   private var writer = ProgressWatch()
   private var reader = ProgressWatch()
@@ -155,12 +154,6 @@ final class ReadinessMonitor: @unchecked Sendable {
     commit.observe(awaitsCommit ? status.commit : nil, at: clock)
 
     wasMember = wasMember || member.node.isActiveMember
-    // A leader stops sending to a member as soon as it appends the member's removal, so the member
-    // has to ask. The peers answer in their replies to a handshake.
-    if status.leader == nil, !peers.isReportedRemoved, clock >= nextMembershipQuery {
-      nextMembershipQuery = clock + Self.probeInterval
-      if clock > .zero { host.announce() }
-    }
   }
 
   // MARK: Evaluating

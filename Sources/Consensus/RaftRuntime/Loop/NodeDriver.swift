@@ -171,6 +171,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   private func runPeriodicTasks() {
     guard let member = stage.member else { return }
     reporter.record(member.node.status, member.storage)
+    reporter.record(clockSkews: peers.refreshClocks(of: member))
     let now = host.now
     reporter.reportMissingEntries(of: member.node, at: now)
     member.applyScheduler.expireWaiters(waitingSince: now - options.node.raft.electionTimeoutMax)

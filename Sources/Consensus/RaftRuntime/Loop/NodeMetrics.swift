@@ -34,6 +34,7 @@ struct NodeMetrics {
   }
 
   private var peers: [NodeID: PeerGauges] = [:]
+  private var clockOffsets: [NodeID: Gauge] = [:]
   private let factory: any MetricsFactory
   private let nodeDimension: (String, String)
   /// The duration of each disk job on the writer lane, including any sync.
@@ -109,15 +110,30 @@ struct NodeMetrics {
     }
   }
 
-  private func gauges(for peer: NodeID) -> PeerGauges {
-    func gauge(_ label: String, _ dimensions: [(String, String)] = []) -> Gauge {
-      Gauge(
-        label: "raftlog.\(label)", dimensions: [nodeDimension, ("peer", "\(peer)")] + dimensions,
-        factory: factory)
+  mutating func record(clockSkews skews: [NodeID: Duration]) {
+    for peer in clockOffsets.keys where skews[peer] == nil {
+      clockOffsets.removeValue(forKey: peer)?.destroy()
     }
-    return PeerGauges(
-      lag: gauge("peer_lag"), receivedBytes: gauge("peer_file_bytes", [("kind", "received")]),
-      totalBytes: gauge("peer_file_bytes", [("kind", "total")]))
+    for (peer, skew) in skews {
+      let gauge = clockOffsets[peer] ?? gauge("peer_clock_offset_seconds", of: peer)
+      clockOffsets[peer] = gauge
+      gauge.record(skew / .seconds(1))
+    }
+  }
+
+  private func gauges(for peer: NodeID) -> PeerGauges {
+    PeerGauges(
+      lag: gauge("peer_lag", of: peer),
+      receivedBytes: gauge("peer_file_bytes", of: peer, [("kind", "received")]),
+      totalBytes: gauge("peer_file_bytes", of: peer, [("kind", "total")]))
+  }
+
+  private func gauge(_ label: String, of peer: NodeID, _ dimensions: [(String, String)] = [])
+    -> Gauge
+  {
+    Gauge(
+      label: "raftlog.\(label)", dimensions: [nodeDimension, ("peer", "\(peer)")] + dimensions,
+      factory: factory)
   }
 }
 

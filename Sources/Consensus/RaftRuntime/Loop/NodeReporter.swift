@@ -17,6 +17,8 @@ final class NodeReporter: @unchecked Sendable {
   /// How long a node with missing entries waits for a leader before it asks for an operator.
   private static let missingEntriesDelay = Duration.seconds(5)
   private static let missingEntriesInterval = Duration.seconds(60)
+  /// The difference between two clocks from which the node warns.
+  private static let clockSkewMin = Duration.seconds(1)
 
   private static let replacement =
     "replace the member with `raftlog members replace` or ClusterNode.add(_:at:replacing:)"
@@ -36,6 +38,7 @@ final class NodeReporter: @unchecked Sendable {
   /// The time at which to log the missing entries, or `nil` if the node is not waiting for any.
   private var missingEntriesTime: Duration?
   private var reportedVersion = 1
+  private var skewedPeers: Set<NodeID> = []
   private var hasBeenReady = false
   /// The reason in the latest `node is not ready` message, until the node is ready again.
   private var reportedUnreadiness: Readiness.Reason?
@@ -65,6 +68,24 @@ final class NodeReporter: @unchecked Sendable {
   func record(activeVersion version: Int) {
     guard exchange(&reportedVersion, with: version) != version else { return }
     logger.notice("version is active", metadata: ["version": "\(version)"])
+  }
+
+  /// Exports how far each peer's clock is ahead of this node's, and logs a large difference once.
+  func record(clockSkews skews: [NodeID: Duration]) {
+    metrics.record(clockSkews: skews)
+    for (peer, skew) in skews.sorted(by: { $0.key < $1.key }) {
+      let size = max(skew, .zero - skew)
+      if size > Self.clockSkewMin, skewedPeers.insert(peer).inserted {
+        logger.warning(
+          "the clock of a peer differs from this node's",
+          metadata: [
+            "peer": "\(peer)", "offset_seconds": "\(skew.components.seconds)",
+            "remedy": "synchronize the clocks of all members, for example with NTP",
+          ])
+      } else if size < Self.clockSkewMin / 2, skewedPeers.remove(peer) != nil {
+        logger.notice("the clock of a peer agrees again", metadata: ["peer": "\(peer)"])
+      }
+    }
   }
 
   // MARK: Readiness

@@ -80,6 +80,12 @@ final class OpenMember: @unchecked Sendable {
     set { stepper.node.archiveHold = newValue }
   }
 
+  /// See `LogClock.bounds`.
+  var clockBounds: ClockBounds {
+    get { node.clock.bounds }
+    set { stepper.node.clock.bounds = newValue }
+  }
+
   /// See `Node.openingPayload`.
   var openingPayload: Bytes? {
     get { node.openingPayload }

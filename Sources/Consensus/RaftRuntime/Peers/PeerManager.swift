@@ -22,6 +22,7 @@ final class PeerManager: @unchecked Sendable {
   private var isDecliningLeadership = false
   private var addresses: AddressBook
   private var registry = PeerRegistry()
+  private var clocks = MemberClocks()
   /// Whether a peer has reported this node's removal since a leader last contacted this node.
   private(set) var isReportedRemoved = false
   /// The leader, if it has closed its connection and has sent nothing since.
@@ -84,7 +85,29 @@ final class PeerManager: @unchecked Sendable {
     guard !addresses.isUpToDate(index, commit: commit) else { return }
     addresses.update(member.node.status.configuration, commit: commit)
     stateLimits.update(member.node.status.configuration.configuration)
+    updateClockBounds(of: member)
     updateConnections()
+  }
+
+  /// Reads this node's clock and repeats the handshakes. Call this periodically.
+  ///
+  /// The replies carry the peers' clocks. They also tell a member of its removal, because a leader
+  /// stops sending to it as soon as it appends that change.
+  ///
+  /// - Returns: How far the clock of each peer was ahead of this node's in its last reply.
+  func refreshClocks(of member: OpenMember) -> [NodeID: Duration] {
+    updateClockBounds(of: member)
+    host.announce()
+    return clocks.skews(from: localID)
+  }
+
+  private func updateClockBounds(of member: OpenMember) {
+    let start = host.now.totalMilliseconds
+    let time = LogTime(milliseconds: host.wallClockMilliseconds)
+    clocks.record(time, of: localID, since: start, at: host.now)
+    // A node that is not a voter may be replaying a configuration in which one wrong clock decides.
+    let quorum = member.node.status.configuration.configuration.quorum
+    member.clockBounds = quorum.contains(localID) ? clocks.bounds(of: quorum) : ClockBounds()
   }
 
   /// Returns the node's status, with the addresses and versions that the handshakes supplied.
@@ -170,12 +193,15 @@ extension PeerManager: PeerDelegate {
     hello.clusterName = clusterName
     hello.declinesLeadership = isDecliningLeadership
     hello.supportedVersion = applier.supportedVersion
+    hello.requestTime = host.now.totalMilliseconds
+    hello.clock = LogTime(milliseconds: host.wallClockMilliseconds)
     if let member { hello.boots = member.node.boots }
     return hello
   }
 
   func handshakeReply(to hello: Hello) -> Hello {
     var reply = self.hello
+    reply.requestTime = hello.requestTime
     reply.observedTerm = registry.observedTerm(from: hello.identity.incarnation)
     reply.acknowledgedIndex = registry.acknowledgedIndex(from: hello.identity.incarnation)
     reply.isRecipientRolledBack = registry.isRolledBack(hello)
@@ -204,7 +230,10 @@ extension PeerManager: PeerDelegate {
     if addresses.isConfigured(address) {
       registry.confirmBoot(of: hello)
       stateLimits.record(hello.stateBytesMax, of: address.id)
+      let isFirstReply = clocks.record(
+        hello.clock, of: address.id, since: hello.requestTime, at: host.now)
       if let member, member.node.incarnation(of: address.id) != nil {
+        updateClockBounds(of: member)
         if hello.isRecipientRolledBack
           || member.node.hasUnrecordedLoss(of: hello.acknowledgedIndex, in: hello.observedTerm)
         {
@@ -214,7 +243,10 @@ extension PeerManager: PeerDelegate {
         if hello.excludingConfiguration >= max(member.node.configurationIndex, 1) {
           isReportedRemoved = true
         }
-        if hello.observedTerm > 0 { context?.step(.peerObservedTerm(hello.observedTerm)) }
+        // The event also ends the pause between repairs, which a periodic handshake must not do.
+        if hello.observedTerm > (isFirstReply ? 0 : member.node.durableState.term) {
+          context?.step(.peerObservedTerm(hello.observedTerm))
+        }
       }
     }
     if hello.isRecipientRolledBack { throw .rolledBack }
@@ -283,7 +315,10 @@ extension PeerManager: PeerDelegate {
     context?.step(.receivedPartialMessage(peer, from: incarnation))
   }
 
-  func connectionLost(_ peer: NodeID) { context?.step(.unreachable(peer)) }
+  func connectionLost(_ peer: NodeID) {
+    clocks.forget(peer)
+    context?.step(.unreachable(peer))
+  }
 
   func inboundClosed(_ peer: PeerIdentity) {
     if peer.id == member?.node.status.leader { disconnectedLeader = peer.id }

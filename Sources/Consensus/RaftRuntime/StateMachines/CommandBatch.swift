@@ -5,7 +5,7 @@ import LogStorage
 ///
 /// Commands that repeat an idempotency key have already been removed.
 public struct CommandBatch<Command: Sendable, Output>: RandomAccessCollection, Sendable {
-  /// A command and its position in the log.
+  /// A command, and its position and time in the log.
   public struct Element: Sendable {
     /// The command to apply.
     public let command: Command
@@ -13,6 +13,8 @@ public struct CommandBatch<Command: Sendable, Output>: RandomAccessCollection, S
     public let index: LogIndex
     /// The term of the leader that appended the command.
     public let term: Term
+    /// The time of the command's entry. See `CommandContext.time`.
+    public let time: LogTime
   }
 
   /// The active version for all commands in the batch. See `CommandContext.version`.

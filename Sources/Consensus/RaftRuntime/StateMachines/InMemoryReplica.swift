@@ -32,7 +32,8 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
   }
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
-    var context = CommandContext(index: entry.index, term: entry.term, version: control.version)
+    var context = CommandContext(
+      index: entry.index, term: entry.term, time: entry.time, version: control.version)
     if CommandEnvelope.hasMagic(entry.payload) {
       return try apply(CommandEnvelope(decoding: entry.payload), context, for: proposer)
     }

@@ -210,7 +210,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       pending.keyed.append(offset)
     }
     let command = try codec.command.decode(envelope.command)
-    pending.commands.append(Batch.Element(command: command, index: entry.index, term: entry.term))
+    pending.commands.append(
+      Batch.Element(command: command, index: entry.index, term: entry.term, time: entry.time))
     if let proposer { pending.proposers.append((proposer, offset)) }
   }
 

@@ -1,3 +1,5 @@
+import LogIO
+
 #if canImport(Darwin)
   import Darwin
 #elseif canImport(Musl)
@@ -27,15 +29,8 @@ enum BootClock {
 
 /// The system's real-time clock, which can jump in either direction.
 enum WallClock {
-  /// Milliseconds since the Unix epoch.
-  static var milliseconds: UInt64 {
-    var time = timespec()
-    unsafe clock_gettime(CLOCK_REALTIME, &time)
-    return UInt64(max(time.tv_sec, 0)) * 1000 + UInt64(time.tv_nsec) / 1_000_000
-  }
-
   /// Seconds since the Unix epoch.
-  static var seconds: Int { Int(milliseconds / 1000) }
+  static var seconds: Int { Int(wallClockNow() / 1000) }
 
   /// Formats seconds since the Unix epoch as in RFC 3339, such as `2030-01-31T12:00:00Z`.
   static func format(seconds: Int) -> String {

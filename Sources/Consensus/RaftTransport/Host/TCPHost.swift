@@ -97,7 +97,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   }
 
   package var now: Duration { BootClock.now }
-  package var wallClockMilliseconds: UInt64 { WallClock.milliseconds }
+  package var wallClockMilliseconds: UInt64 { wallClockNow() }
   package var isOnLoop: Bool { loop.inEventLoop }
   package func nextRandom() -> UInt64 { UInt64.random(in: 0 ... .max) }
 

@@ -72,6 +72,13 @@ package final class Parker: @unchecked Sendable {
   private static let timeoutMax = Duration.seconds(1 << 30)
 }
 
+/// Returns the milliseconds since the Unix epoch. This clock can step in either direction.
+package func wallClockNow() -> UInt64 {
+  var now = timespec()
+  unsafe clock_gettime(CLOCK_REALTIME, &now)
+  return UInt64(max(now.tv_sec, 0)) * 1000 + UInt64(now.tv_nsec) / 1_000_000
+}
+
 /// Returns the current value of `CLOCK_MONOTONIC`.
 package func monotonicNow() -> Duration {
   var now = timespec()

@@ -11,7 +11,7 @@ package enum Evidence: Hashable, Sendable {
   case manifest(ManifestFacts)
   case votes(VoteFacts)
   /// The watermark file is missing or is not intact.
-  case watermark(isNewerFormat: Bool)
+  case watermark(isUnsupportedFormat: Bool)
   /// A snapshot is corrupt, or a required snapshot is missing.
   case snapshot(isMissing: Bool)
   /// A segment listed in the manifest is missing.
@@ -83,7 +83,7 @@ package enum HeaderFacts: Hashable, Sendable, CaseIterable {
   /// The header is valid but belongs to another segment, so the listed segment is missing.
   case otherSegment
   case otherGroup
-  case newerFormat
+  case unsupportedFormat
 }
 
 /// The condition of the footer of a sealed segment whose batches are all intact.
@@ -111,7 +111,7 @@ package enum UnopenableFile: Hashable, Sendable, CaseIterable {
 /// The facts that determine the verdict for the two manifest copies.
 package struct ManifestFacts: Hashable, Sendable {
   package enum Copy: Hashable, Sendable, CaseIterable {
-    case missing, unusable, newerFormat
+    case missing, unusable, unsupportedFormat
     /// An I/O error prevented reading the header or the first edit.
     case unreadable
     /// The entire copy is valid.
@@ -151,7 +151,7 @@ package struct ManifestFacts: Hashable, Sendable {
 /// The facts that determine the verdict for the two vote files.
 package struct VoteFacts: Hashable, Sendable {
   package enum Copy: Hashable, Sendable, CaseIterable {
-    case missing, unusable, newerFormat, usable
+    case missing, unusable, unsupportedFormat, usable
     /// An I/O error prevented reading the file.
     case unreadable
   }
@@ -176,7 +176,7 @@ package struct VoteFacts: Hashable, Sendable {
 package enum UnlistedFileKind: Hashable, Sendable, CaseIterable {
   /// A file with a segment name and an invalid header, followed by nonzero bytes.
   case invalidHeader
-  case newerFormat
+  case unsupportedFormat
   case otherGroup
   /// A segment of this log that has no frames.
   case empty
@@ -206,7 +206,7 @@ extension Verdict {
     case .footer(.corrupt), .footer(.unreadable): .badFooter
     case .unsealed: .unsealed
     case .snapshot(let isMissing): isMissing ? .snapshotLost : .corruptSnapshot
-    case .watermark(let isNewerFormat): isNewerFormat ? .unsupported : .badWatermark
+    case .watermark(let isUnsupportedFormat): isUnsupportedFormat ? .unsupported : .badWatermark
     case .manifest(let facts): decide(facts)
     case .votes(let facts): decide(facts)
     case .missing(holdsEntries: true): .lostFile
@@ -253,13 +253,13 @@ extension Verdict {
     case .corrupt, .unreadable: .badHeader
     case .otherSegment: .lostFile
     case .otherGroup: .foreign
-    case .newerFormat: .unsupported
+    case .unsupportedFormat: .unsupported
     }
   }
 
   private static func decide(_ facts: ManifestFacts) -> Verdict {
     switch (facts.first, facts.second) {
-    case (.newerFormat, _), (_, .newerFormat):
+    case (.unsupportedFormat, _), (_, .unsupportedFormat):
       return .unsupported
     case (.missing, .missing):
       return facts.isInitialized ? .manifestLost : .uninitialized
@@ -298,7 +298,7 @@ extension Verdict {
 
   private static func decide(_ facts: VoteFacts) -> Verdict {
     switch (facts.first, facts.second) {
-    case (.newerFormat, _), (_, .newerFormat): return .unsupported
+    case (.unsupportedFormat, _), (_, .unsupportedFormat): return .unsupported
     case (.usable, .usable):
       switch facts.order {
       case .same: return .clean
@@ -315,7 +315,7 @@ extension Verdict {
 
   private static func decide(_ file: UnlistedFileKind, isLive: Bool) -> Verdict {
     switch (file, isLive) {
-    case (.newerFormat, _): .unsupported
+    case (.unsupportedFormat, _): .unsupported
     case (.otherGroup, _): .foreign
     case (.invalidHeader, _): .orphan
     case (.unreadable, _): .inputOutput

@@ -54,7 +54,7 @@ package struct Diagnosis: Sendable {
     // Without a manifest, every segment is unlisted. Verdict P covers them, so do not report them
     // as orphans.
     let isLogSegment =
-      file.scan != nil && file.content != .newerFormat && file.content != .unreadable
+      file.scan != nil && file.content != .unsupportedFormat && file.content != .unreadable
     if evidence.manifest == nil, isLogSegment { return nil }
     let continues = file.content == .continuesLog
     return Finding(
@@ -85,12 +85,10 @@ package struct Diagnosis: Sendable {
 
   private static func watermarkFindings(_ evidence: DirectoryEvidence) -> [Finding] {
     let watermark = evidence.watermark
-    guard let manifest = evidence.manifest, let fault = watermark.fault,
-      manifest.expectsWatermark || !watermark.isMissing
-    else { return [] }
+    guard evidence.manifest != nil, let fault = watermark.fault else { return [] }
     return [
       Finding(
-        deciding: .watermark(isNewerFormat: fault.code == .unsupported),
+        deciding: .watermark(isUnsupportedFormat: fault.code == .unsupported),
         file: WatermarkRecord.fileName, offset: fault.offset, detail: fault.message,
         failure: watermark.failure)
     ]
@@ -165,7 +163,7 @@ package struct Diagnosis: Sendable {
     case .missing: .missing
     case .unusable: .unusable
     case .unreadable: .unreadable
-    case .unsupported: .newerFormat
+    case .unsupported: .unsupportedFormat
     case .usable(let scan):
       scan.isClean ? .clean : scan.hasUnreadableTail ? .unreadableTail : .corruptTail
     }
@@ -210,7 +208,7 @@ package struct Diagnosis: Sendable {
     guard evidence.manifest != nil else {
       return zip(VoteFile.names, evidence.votes).compactMap { name, copy in
         guard case .unsupported(let error) = copy else { return nil }
-        let facts = VoteFacts(first: .newerFormat, second: .newerFormat, order: .same)
+        let facts = VoteFacts(first: .unsupportedFormat, second: .unsupportedFormat, order: .same)
         return Finding(
           deciding: .votes(facts), file: name, offset: error.offset, detail: error.message)
       }
@@ -254,7 +252,7 @@ package struct Diagnosis: Sendable {
     case .missing: .missing
     case .unusable: .unusable
     case .unreadable: .unreadable
-    case .unsupported: .newerFormat
+    case .unsupported: .unsupportedFormat
     case .usable: .usable
     }
   }

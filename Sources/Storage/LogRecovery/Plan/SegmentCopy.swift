@@ -59,6 +59,7 @@ package struct SegmentCopy {
       }
     }
     end.index = indices.upperBound
+    end.times.add(batch.header.lastTime)
     needsTruncation = indices.upperBound < batch.header.lastIndex
   }
 

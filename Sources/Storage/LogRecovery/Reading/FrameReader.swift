@@ -84,14 +84,11 @@ package struct FrameReader {
     at location: BatchLocation, in range: ClosedRange<LogIndex>, lastIfWhole: LogIndex
   ) throws(LogError) -> [Entry] {
     try withErrorContext(range, at: location) { reader in
-      let frame = try reader.frame(at: location)
-      let body = location.offset + Layout.frameHeader
-      let prefix = try reader.window.bytes(body..<body + Layout.bodyHeader)
-      let header = try BatchHeader(decoding: prefix.span)
+      let header = try reader.batchHeader(at: location)
       guard header.codec == .none else {
         return try reader.batch(at: location).entries(in: range.lowerBound...lastIfWhole)
       }
-      try reader.validate(header, of: frame, at: location)
+      let body = location.offset + Layout.frameHeader
       return try header.entries(in: range) {
         try reader.window.bytes(body + $0.lowerBound..<body + $0.upperBound)
       }
@@ -143,6 +140,16 @@ package struct FrameReader {
     let batch = try Batch(bytes[Layout.frameHeader..<Layout.frameHeader + frame.bodyBytes])
     try validate(batch.header, of: frame, at: location)
     return batch
+  }
+
+  /// Reads the header of the batch at `location`, and checks that it belongs at that position.
+  mutating func batchHeader(at location: BatchLocation) throws -> BatchHeader {
+    let frame = try frame(at: location)
+    let body = location.offset + Layout.frameHeader
+    let prefix = try window.bytes(body..<body + Layout.bodyHeader)
+    let header = try BatchHeader(decoding: prefix.span)
+    try validate(header, of: frame, at: location)
+    return header
   }
 
   private mutating func frame(at location: BatchLocation) throws -> Frame {

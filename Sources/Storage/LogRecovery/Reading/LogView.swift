@@ -158,6 +158,20 @@ public struct LogView: Sendable {
     try Self.report(damage, to: onDamage)
   }
 
+  /// Returns an index before which all entries are earlier than `time`. See `TimeSeek`.
+  package func startIndex(for time: LogTime) -> LogIndex {
+    // In a damaged log, skipping entries could hide the report that they are unreadable.
+    guard confirmed.blockingFindings.isEmpty else { return firstIndex }
+    let segments = segments.map {
+      TimeSeek.Segment(
+        $0.record, lastIndex: $0.lastIndex,
+        times: ($0.record.end ?? active?.end)?.times ?? .unknown,
+        batches: $0.batches)
+    }
+    return TimeSeek(group: state.group, firstIndex: firstIndex, segments: segments)
+      .startIndex(for: time, in: directory)
+  }
+
   /// Returns the doubts about the entries that this view delivers.
   ///
   /// If the log can be opened, the view shows what recovery keeps, and omits the unproven entries of

@@ -32,7 +32,9 @@ package struct SurvivingLog {
     let evidence = diagnosis.evidence
     if let state = evidence.manifest?.state {
       for segment in evidence.segments
-      where segment.fileBytes != nil && !segment.isUnopenable && segment.header != .newerFormat {
+      where segment.fileBytes != nil && !segment.isUnopenable
+        && segment.header != .unsupportedFormat
+      {
         let record = segment.record
         let first = max(record.firstIndex, state.firstIndex)
         let end = record.end.map { $0.index + 1 } ?? .max

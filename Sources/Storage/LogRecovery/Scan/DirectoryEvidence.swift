@@ -392,9 +392,9 @@ extension DirectoryEvidence {
     do throws(FormatError) {
       header = try SegmentHeader(decoding: headerRead.bytes.span)
     } catch {
-      let isNewerFormat = error.code == .unsupported
-      var content: UnlistedFileKind = isNewerFormat ? .newerFormat : .invalidHeader
-      if !isNewerFormat {
+      let isUnsupportedFormat = error.code == .unsupported
+      var content: UnlistedFileKind = isUnsupportedFormat ? .unsupportedFormat : .invalidHeader
+      if !isUnsupportedFormat {
         var window = try FileWindow(file)
         // If only zeros follow the invalid header, the file holds no frames and is treated as a
         // leftover from a crash during its creation. Unreadable sectors do not count as zeros,
@@ -422,7 +422,7 @@ extension DirectoryEvidence {
     let batches = RangeFormat.count(scan.readableBatches.count, "batch", "batches")
     var detail = "segment with \(batches) is not listed in the manifest"
     if let error = scan.unsupported {
-      content = .newerFormat
+      content = .unsupportedFormat
       detail = error.message
     } else if isEmpty {
       content = .empty

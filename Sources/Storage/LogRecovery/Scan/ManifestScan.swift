@@ -24,8 +24,6 @@ package struct ManifestScan: Sendable {
   package var fileBytes: Int
   /// False if the log uses a newer feature that this version can read but not write.
   package var isWritable: Bool
-  /// Whether the manifest was written in a format version that requires a watermark file.
-  package var expectsWatermark = false
   package var failure: ReadFailure?
   /// The unreadable byte ranges of the file.
   package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
@@ -160,8 +158,7 @@ extension ManifestCopy {
     return ManifestScan(
       lastEditNumber: last.number, state: replay.state, tail: tail, end: offset, edits: edits,
       fileBytes: bytes.count,
-      isWritable: header.features.access(major: header.major) == .readWrite,
-      expectsWatermark: header.minor >= FormatVersion.watermarkMinor)
+      isWritable: header.features.access(major: header.major) == .readWrite)
   }
 }
 

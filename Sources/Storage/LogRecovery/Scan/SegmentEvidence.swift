@@ -115,7 +115,7 @@ extension SegmentEvidence {
         isReadOnly = actual.isReadOnly
       }
     } catch {
-      header = error.code == .unsupported ? .newerFormat : .corrupt
+      header = error.code == .unsupported ? .unsupportedFormat : .corrupt
       headerDetail = error.message
       isHeaderErased = bytes.span.isZero
     }

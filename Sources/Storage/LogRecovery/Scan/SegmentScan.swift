@@ -231,7 +231,7 @@ package struct SegmentScan: Sendable {
     return SegmentEnd(
       ordinal: ordinal, offset: frame?.end ?? Layout.segmentHeader, index: index,
       term: term(at: index), checksum: frame?.checksum ?? header.checksum,
-      termRuns: termRuns.filter { $0.firstIndex <= index })
+      termRuns: termRuns.filter { $0.firstIndex <= index }, times: end.times)
   }
 
   /// Returns the term of `index`, which must be in this segment or immediately before it.

@@ -269,6 +269,7 @@ struct SegmentScanner {
         }
       }
       scan.end.index = batch.header.lastIndex
+      scan.end.times.add(batch.header.lastTime)
     }
     scan.digest = CRC32C.extend(scan.digest, with: bytes.span)
     scan.frames.append(boundary(frame, batch))

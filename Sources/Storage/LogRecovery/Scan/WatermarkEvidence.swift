@@ -9,11 +9,10 @@ package struct WatermarkEvidence: Sendable {
   /// The reason that the file must be rewritten, or `nil` if it is intact.
   package private(set) var fault: FormatError?
   package private(set) var failure: ReadFailure?
-  package private(set) var isMissing = false
 
   /// The evidence for a directory without a watermark file.
   package static let missing = WatermarkEvidence(
-    fault: FormatError(.truncated, "file is missing"), isMissing: true)
+    fault: FormatError(.truncated, "file is missing"))
 
   package static func read(in directory: any StorageDirectory) throws(StorageError) -> Self {
     let contents: TolerantRead

@@ -436,6 +436,7 @@ extension LogDriver.State {
         "the next index is \(engine.lastIndex + 1), expected \(expecting): an earlier request "
           + "failed, or another caller modified the log")
     }
+    engine.setTime(fromClock: LogTime(milliseconds: wallClockNow()))
     return try engine.append(entries.payloads, kind: entries.kind, term: entries.term)
   }
 

@@ -68,6 +68,8 @@ package struct LogEngine: ~Copyable {
   var queue = WriteQueue()
   /// The terms of all accepted entries, including entries that are not written yet.
   package internal(set) var terms: TermTable
+  /// The time for entries that are appended as payloads. It starts as the last time in the log.
+  package private(set) var time: LogTime
   var lastTicket: Ticket = 0
 
   // Work in progress.
@@ -121,6 +123,8 @@ package struct LogEngine: ~Copyable {
     // A node reads its newest entries from its own cache, which also has the unwritten ones.
     tailCache = TailCache(bytesMax: opened.isClusterMember ? 0 : options.tailCacheBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
+    let ends = opened.manifest.segments.compactMap(\.end) + [opened.active.end]
+    time = ends.last { $0.times.last > .epoch }?.times.last ?? .epoch
     writeProgress = WriteProgress(
       durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
     precondition(terms.lastIndex == writtenIndex, "term table does not end at the written index")
@@ -236,6 +240,14 @@ package struct LogEngine: ~Copyable {
   mutating func makeTicket() -> Ticket {
     lastTicket += 1
     return lastTicket
+  }
+
+  /// Sets `time` from the wall clock of a standalone log. It waits for a clock that has been set
+  /// back by up to a second, and follows a larger step.
+  package mutating func setTime(fromClock clock: LogTime) {
+    let isSlightlyBehind =
+      clock < time && time.milliseconds - clock.milliseconds <= LogTime.stepBackMin
+    if !isSlightlyBehind { time = clock }
   }
 
   /// Queues one entry for appending.
@@ -356,7 +368,7 @@ package struct LogEngine: ~Copyable {
     let ticket = makeTicket()
     terms.append(through: index, term: term)
     queue.append(
-      payload, kind: kind, term: term, index: index, group: group, ticket: ticket,
+      payload, kind: kind, term: term, time: time, index: index, group: group, ticket: ticket,
       limit: options.batchBytesMax)
     markerDeadline = nil
     return (index, ticket)

@@ -133,8 +133,10 @@ struct SegmentAppender {
     var frame = nextFrame(
       .batch, after: end, truncateAfter: truncateAfter, manifestEdit: manifestEdit)
     frame.skip = Int(first - batch.firstIndex)
+    let time = batch.lastTime
     let written = batch.framed(frame, seed: seed)
     var next = end.advanced(by: written.bytes, written.frame)
+    next.times.add(time)
     if let truncateAfter { next.termRuns.removeAll { $0.firstIndex > truncateAfter } }
     // Most batches continue the current term run, which leaves the array unchanged.
     let isContinued = next.termRuns.last?.term == runs[0].term

@@ -34,12 +34,12 @@ final class PendingBatch {
 
   /// Adds an entry if it fits, and returns whether it was added.
   func append(
-    _ payload: RawSpan, kind: EntryKind, term: Term, ticket: Ticket, limit: Int
+    _ payload: RawSpan, kind: EntryKind, term: Term, time: LogTime, ticket: Ticket, limit: Int
   ) -> Bool {
     guard var open = builder.take() else { return false }
-    let fits = open.fits(payload: payload.byteCount, term: term, limit: limit)
+    let fits = open.fits(payload: payload.byteCount, term: term, time: time, limit: limit)
     if fits {
-      open.append(payload, kind: kind, term: term)
+      open.append(payload, kind: kind, term: term, time: time)
       lastTicket = ticket
       nextIndex = open.nextIndex
       rawBytes = open.rawBytes
@@ -168,20 +168,21 @@ struct WriteQueue {
   /// Adds an entry to the batch at the end of the queue. Starts a new batch if the queue does not
   /// end with a batch that can accept the entry.
   mutating func append(
-    _ payload: RawSpan, kind: EntryKind, term: Term, index: LogIndex, group: UID, ticket: Ticket,
+    _ payload: RawSpan, kind: EntryKind, term: Term, time: LogTime, index: LogIndex, group: UID,
+    ticket: Ticket,
     limit: Int
   ) {
     pendingBytes += payload.byteCount + Layout.tableRow
     defer { expectedBytes = max(0, expectedBytes - payload.byteCount) }
     if case .batch(let batch)? = items.last, batch.nextIndex == index,
-      batch.append(payload, kind: kind, term: term, ticket: ticket, limit: limit)
+      batch.append(payload, kind: kind, term: term, time: time, ticket: ticket, limit: limit)
     {
       return
     }
     var builder = BatchBuilder(
       group: group, firstIndex: index,
       capacity: Self.capacity(for: max(payload.byteCount, min(expectedBytes, limit))))
-    builder.append(payload, kind: kind, term: term)
+    builder.append(payload, kind: kind, term: term, time: time)
     items.append(.batch(PendingBatch(builder: builder, ticket: ticket)))
   }
 

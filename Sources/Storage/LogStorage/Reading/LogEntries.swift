@@ -42,6 +42,8 @@ public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
     private var lastIndex: LogIndex?
     /// The index of the next entry to deliver.
     private var next: LogIndex
+    /// The time of the starting position, until an entry has reached it.
+    private var startTime: LogTime?
     private var buffer: [Entry] = []
     private var position = 0
     /// The log's truncation count when the iterator last checked for truncations.
@@ -61,12 +63,17 @@ public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
       lastIndex = entries.follows ? nil : last
       startIndex =
         switch entries.start {
-        case .earliest: first
+        case .earliest, .time: first
         case .latest: last + 1
         case .index(let index): Swift.max(index, 1)
         case .afterSnapshot: snapshot + 1
         }
       next = startIndex
+      startTime = entries.start.startTime
+      if let startTime, let directory = try? log.driver.directory() {
+        next = log.driver.state.withLock { $0.engine.timeSeek }.startIndex(
+          for: startTime, in: directory)
+      }
       guard case .index(let index) = entries.start else { return }
       do { try log.requireReadPosition(index) } catch { startError = error }
     }
@@ -78,14 +85,17 @@ public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
         rewindIfTruncated()
         if lastIndex.map({ next > $0 }) ?? Task.isShuttingDownGracefully { return nil }
         if Task.isCancelled { throw .cancelledEarly }
-        if position < buffer.count { break }
+        if position < buffer.count {
+          let entry = buffer[position]
+          position += 1
+          next = entry.index + 1
+          if let startTime, entry.time < startTime { continue }
+          startTime = nil
+          return try LogEntry(entry, codec: codec)
+        }
         if lastIndex == nil, try await !waitForEntry() { return nil }
         try fill()
       }
-      let entry = buffer[position]
-      position += 1
-      next = entry.index + 1
-      return try LogEntry(entry, codec: codec)
     }
 
     /// Returns the next entry, or `nil` at the end of the sequence.

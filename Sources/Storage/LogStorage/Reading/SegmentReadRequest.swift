@@ -1,7 +1,7 @@
 import LogBuffers
 package import LogFormat
 package import LogIO
-import LogRecovery
+package import LogRecovery
 
 /// An encoded batch and the range of its entries that are in use.
 package struct StoredBatch: Sendable {
@@ -228,6 +228,16 @@ extension LogEngine {
     guard index <= last, let record = segment(containing: index) else { return nil }
     let end = min(last, record.end?.index ?? writtenIndex)
     return SegmentReadRequest(record, of: self, indices: index...end)
+  }
+
+  /// A search of the written entries by time, which another thread can run.
+  package var timeSeek: TimeSeek {
+    let segments = manifest.segments.map {
+      let end = $0.end ?? appender.end
+      return TimeSeek.Segment(
+        $0, lastIndex: end.index, times: end.times, batches: batches(of: $0.uid))
+    }
+    return TimeSeek(group: group, firstIndex: firstIndex, segments: segments)
   }
 }
 

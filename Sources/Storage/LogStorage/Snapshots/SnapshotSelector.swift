@@ -53,7 +53,7 @@ package struct SnapshotSelector<File: Sendable>: Sendable {
       case .unsupported:
         throw LogError(
           .unsupported,
-          "\(path) was written by a newer version (\(error.message)); upgrade to open it")
+          "\(path): \(error.message)")
       case .foreign:
         throw LogError(.foreign, "\(path): \(error.message); move it out of the data directory")
       default: corrupt.append(CorruptSnapshot(name: name, reason: error.message))

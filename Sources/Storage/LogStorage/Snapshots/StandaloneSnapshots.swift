@@ -147,7 +147,7 @@ package final class StandaloneSnapshots: Sendable {
   ) throws {
     let header = SnapshotHeader(
       group: group, uid: state.withLock { UID(using: &$0.random) }, name: name,
-      configurationIndex: 0, configuration: Bytes())
+      configurationIndex: 0, configuration: Bytes(), time: LogTime(milliseconds: wallClockNow()))
     _ = try SnapshotWriter.write(capture, header: header, in: directory) {
       try cancellation.check()
     }

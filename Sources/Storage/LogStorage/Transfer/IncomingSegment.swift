@@ -15,6 +15,8 @@ package struct VerifiedSegment: Sendable {
   let header: SegmentHeader
   let end: SegmentEnd
 
+  package var lastTime: LogTime { end.times.last }
+
   /// Returns the manifest record for the segment under a local sequence number.
   func record(localSequence: UInt64) -> SegmentRecord {
     var record = SegmentRecord(

@@ -107,7 +107,7 @@ struct ArchiveInspection {
         ? "" : "  retains \(RangeFormat.entries(ClosedRange(object.indices)))"
       let row = Self.row(
         "\(object.kind)", "\(first)\(object.last.index)", "\(object.last.term)",
-        TextFormat.bytes(object.size), Archive.format(time: object.time))
+        TextFormat.bytes(object.size), LogTime(milliseconds: object.time).description)
       return [row + retained]
     }
   }

@@ -151,6 +151,7 @@ private struct DiffReport {
 
 extension BatchRow {
   fileprivate var summary: String {
-    "term \(term), \(kind), \(TextFormat.count(length, "byte", "bytes")), crc \(Hex.string(checksum))"
+    "term \(term), \(time), \(kind), \(TextFormat.count(length, "byte", "bytes")), "
+      + "crc \(Hex.string(checksum))"
   }
 }

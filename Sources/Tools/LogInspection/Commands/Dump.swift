@@ -366,7 +366,7 @@ private struct EntryPrinter {
       }
     } text: {
       var line =
-        "  entry \(index): term \(row.term), kind \(row.kind), "
+        "  entry \(index): term \(row.term), \(row.time), kind \(row.kind), "
         + "\(TextFormat.count(row.length, "byte", "bytes")), crc \(Hex.string(row.checksum))"
       if status != .live { line += Terminal.output.styled(", \(status.label)", .warning) }
       if let text = decoded.text(argumentBytesMax: withPayload ? .max : Self.argumentBytesMax) {

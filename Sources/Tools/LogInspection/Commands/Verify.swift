@@ -13,7 +13,7 @@ struct Verify: InspectCommand {
          1  recoverable: no synced entry is affected
          2  corrupt: acknowledged data may be affected
          3  lost: a segment, the manifest or a required snapshot is lost
-         4  refused: a file is from a newer version or another cluster
+         4  refused: a file has an unsupported format or is from another cluster
          5  I/O error
         66  no log at PATH
       """)

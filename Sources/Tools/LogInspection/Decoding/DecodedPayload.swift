@@ -47,7 +47,7 @@ enum DecodedPayload {
     switch self {
     case .requests(let requests, let time):
       let lines = requests.flatMap { $0.lines(argumentBytesMax: argumentBytesMax) }
-      return ", received \(Archive.format(time: time))"
+      return ", received \(LogTime(milliseconds: time))"
         + indented(requests.isEmpty ? ["advances the clock for expiry"] : lines)
     case .relocation(let relocation):
       return indented(

@@ -88,7 +88,8 @@ struct DetachedSegment {
     {
       end = SegmentEnd(
         ordinal: footer.lastOrdinal, offset: footer.offset, index: footer.lastIndex,
-        term: footer.lastTerm, checksum: footer.lastChecksum, termRuns: footer.termRuns)
+        term: footer.lastTerm, checksum: footer.lastChecksum, termRuns: footer.termRuns,
+        times: .unknown)
       seal = SegmentSeal(size: fileBytes, digest: footer.digest)
       return
     }

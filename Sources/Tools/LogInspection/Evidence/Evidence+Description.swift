@@ -146,7 +146,7 @@ extension HeaderFacts {
     case .unreadable: "reading the header failed; the manifest has a copy of its fields"
     case .otherSegment: "the header is valid, but the manifest expects a different segment"
     case .otherGroup: "the header is valid, but belongs to another cluster"
-    case .newerFormat: "the header was written by a newer version"
+    case .unsupportedFormat: "the header has an unsupported format"
     }
   }
 }
@@ -195,7 +195,7 @@ extension ManifestFacts.Copy {
     switch self {
     case .missing: "is missing"
     case .unusable: "is invalid"
-    case .newerFormat: "was written by a newer version"
+    case .unsupportedFormat: "has an unsupported format"
     case .unreadable: "cannot be read because of an I/O error"
     case .clean: "is valid"
     case .corruptTail: "has invalid data after its last valid edit"
@@ -230,7 +230,7 @@ extension VoteFacts.Copy {
     switch self {
     case .missing: "is missing"
     case .unusable: "is invalid"
-    case .newerFormat: "was written by a newer version"
+    case .unsupportedFormat: "has an unsupported format"
     case .unreadable: "cannot be read because of an I/O error"
     case .usable: "is valid"
     }
@@ -251,7 +251,7 @@ extension UnlistedFileKind {
   fileprivate var explanation: String {
     switch self {
     case .invalidHeader: "the file is named like a segment, but its header is invalid"
-    case .newerFormat: "the file was written by a newer version"
+    case .unsupportedFormat: "the file has an unsupported format"
     case .otherGroup: "the file belongs to another cluster"
     case .empty: "the segment belongs to this log, but contains no frames"
     case .continuesLog: "the segment contains frames and starts where the log ends"

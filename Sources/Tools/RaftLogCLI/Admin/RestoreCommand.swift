@@ -5,12 +5,6 @@ import RESPKeyspace
 import RaftLog
 import RaftLogToolSupport
 
-#if canImport(FoundationEssentials)
-  import FoundationEssentials
-#else
-  import Foundation
-#endif
-
 /// The `raftlog restore` command.
 struct RestoreCommand: RaftlogCommand {
   static let configuration = CommandConfiguration(
@@ -39,8 +33,9 @@ struct RestoreCommand: RaftlogCommand {
   @Option(
     help: .init(
       "Restore the entries written at or before this time, such as 2026-03-01T14:30:00Z.",
-      valueName: "time"))
-  var toTime: String?
+      valueName: "time"),
+    transform: LogTime.parse)
+  var toTime: LogTime?
 
   @OptionGroup var history: HistoryOption
 
@@ -56,23 +51,9 @@ struct RestoreCommand: RaftlogCommand {
       valueName: "name"))
   var clusterName: ClusterName?
 
-  /// The value of `--to-time` in milliseconds since the Unix epoch, if it is valid.
-  private var time: UInt64? {
-    guard let toTime,
-      let date = try? Date.ISO8601FormatStyle(includingFractionalSeconds: toTime.contains("."))
-        .parse(toTime)
-    else { return nil }
-    return UInt64(exactly: (date.timeIntervalSince1970 * 1000).rounded())
-  }
-
   func validate() throws {
     if toIndex != nil, toTime != nil {
       throw ValidationError("Specify either --to-index or --to-time.")
-    }
-    if toTime != nil, time == nil {
-      throw ValidationError(
-        "--to-time must be an RFC 3339 time with a zone, such as 2026-03-01T14:30:00Z or "
-          + "2026-03-01T15:30:00.250+01:00.")
     }
     if id == 0 || id > Int64.max {
       throw ValidationError("--id must be at least 1 and below 2^63.")
@@ -97,7 +78,7 @@ struct RestoreCommand: RaftlogCommand {
     restore.clusterName = clusterName?.description
     if isServer { restore.finalCommand = SessionReset(time: Archive.now).encoded }
     if let toIndex { restore.index = toIndex }
-    if let time {
+    if let time = toTime?.milliseconds {
       let timestamp = { (entry: Entry) in
         entry.kind == .data ? Transaction.time(of: entry.payload) : nil
       }

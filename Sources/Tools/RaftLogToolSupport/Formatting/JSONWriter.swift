@@ -140,6 +140,7 @@ extension JSONWriter {
   package mutating func fields(of entry: Entry) {
     field("index", entry.index)
     field("term", entry.term)
+    field("time", entry.time.description)
     field("kind", entry.kind.description)
     checksum("crc", entry.checksum)
     base64("payload", entry.payload)

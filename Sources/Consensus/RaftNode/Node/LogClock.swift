@@ -1,0 +1,52 @@
+package import LogFormat
+import Raft
+
+/// What is known about the wall clocks of a quorum of the voters.
+///
+/// A bound is an offset in milliseconds from this node's monotonic clock. It therefore stays valid as
+/// time passes, even if this node's own wall clock steps.
+package struct ClockBounds: Hashable, Sendable {
+  /// The clocks of a quorum have reached this offset.
+  package var lower: Int64?
+  /// The clocks of a quorum have not passed this offset.
+  package var upper: Int64?
+
+  package init(lower: Int64? = nil, upper: Int64? = nil) {
+    (self.lower, self.upper) = (lower, upper)
+  }
+}
+
+/// Supplies the times of new entries. Raft itself never uses them.
+///
+/// The time advances from the last entry by the monotonic clock, or to the time that a quorum of the
+/// voters' clocks has reached, if that is later. It steps back only if a quorum is more than a second
+/// behind it. A minority of wrong clocks therefore cannot move it in either direction.
+package struct LogClock: Sendable {
+  /// The log's time minus the monotonic time, in milliseconds.
+  private var offset: Int64
+  package var bounds = ClockBounds() { didSet { applyBounds() } }
+
+  /// Creates a clock that continues from the last time in the log.
+  package init(continuing time: LogTime, at now: Duration) {
+    offset = Int64(time.milliseconds) - now.totalMilliseconds
+  }
+
+  /// Continues from a time that another node has assigned, which is now the last in the log.
+  package mutating func observe(_ time: LogTime, at now: Duration) {
+    offset = Int64(time.milliseconds) - now.totalMilliseconds
+    applyBounds()
+  }
+
+  package func time(at now: Duration) -> LogTime {
+    min(LogTime(milliseconds: UInt64(clamping: now.totalMilliseconds + offset)), .max)
+  }
+
+  private mutating func applyBounds() {
+    if let lower = bounds.lower, offset < lower { offset = lower }
+    if let upper = bounds.upper, offset > upper + Int64(LogTime.stepBackMin) { offset = upper }
+  }
+}
+
+extension Duration {
+  package var totalMilliseconds: Int64 { totalNanoseconds / 1_000_000 }
+}

@@ -1,0 +1,55 @@
+import LogFormat
+import Raft
+import RaftNode
+
+/// The wall clocks of this node and its peers, as offsets in milliseconds from the monotonic clock.
+///
+/// A peer reads its clock between the sending of a handshake and the arrival of the reply, so each
+/// reading is a range. A delay only widens the range. It cannot make a clock appear wrong.
+struct MemberClocks {
+  private struct Reading {
+    let offsets: ClosedRange<Int64>
+    let time: Duration
+  }
+
+  /// A clock is unknown once its reading is this old.
+  private static let lifetime = Duration.seconds(5)
+
+  private var readings: [NodeID: Reading] = [:]
+
+  /// Records that a clock showed `time` between the monotonic millisecond `start` and `now`.
+  ///
+  /// - Returns: Whether the clock was unknown before.
+  @discardableResult
+  mutating func record(_ time: LogTime, of node: NodeID, since start: Int64, at now: Duration)
+    -> Bool
+  {
+    readings = readings.filter { now < $0.value.time + Self.lifetime }
+    let (clock, end) = (Int64(min(time, .max).milliseconds), now.totalMilliseconds)
+    let reading = Reading(offsets: clock - end...clock - min(max(start, 0), end), time: now)
+    return readings.updateValue(reading, forKey: node) == nil
+  }
+
+  mutating func forget(_ node: NodeID) { readings[node] = nil }
+
+  /// Returns the bounds on which `quorum` agrees. An unknown clock counts toward neither.
+  func bounds(of quorum: Quorum) -> ClockBounds {
+    // Map the offsets to indices in the same order, and reserve 0 for an unknown clock.
+    func agreed(_ offset: (ClosedRange<Int64>) -> Int64) -> Int64? {
+      let index = quorum.agreedIndex { node in
+        readings[node].map { UInt64(bitPattern: offset($0.offsets) ^ .min) } ?? 0
+      }
+      return index.flatMap { $0 == 0 ? nil : Int64(bitPattern: $0) ^ .min }
+    }
+    return ClockBounds(lower: agreed(\.lowerBound), upper: agreed { -$0.upperBound }.map { -$0 })
+  }
+
+  /// Returns how far each other clock is certainly ahead of that of `local`, or behind if negative.
+  func skews(from local: NodeID) -> [NodeID: Duration] {
+    guard let own = readings[local]?.offsets.lowerBound else { return [:] }
+    return readings.filter { $0.key != local }.mapValues {
+      .milliseconds(min(max(own, $0.offsets.lowerBound), $0.offsets.upperBound))
+        - .milliseconds(own)
+    }
+  }
+}

@@ -1,0 +1,45 @@
+"""The times of entries come from a majority of the clocks."""
+
+import time
+from datetime import datetime
+
+import pytest
+
+from harness.faults import wrong_clock
+
+MONTH = 30 * 86400
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("error", [MONTH, pytest.param(-MONTH, marks=pytest.mark.extended)])
+def test_leader_with_a_wrong_clock_does_not_move_the_time(cluster, error):
+    start = time.time()
+    cluster.start()
+    wrong, right, third = cluster
+    wrong.stop()
+    wrong.start(env=wrong_clock(error))
+    cluster.wait_until_ready()
+
+    def write_as_leader():
+        def attempt():
+            if (leader := cluster.leader()) is not wrong:
+                leader.try_call("RAFT", "TRANSFER", wrong.id)
+            return leader is wrong and wrong.try_call("INCR", "n")
+
+        cluster.wait_until(attempt, "a write while the node with the wrong clock leads")
+
+    write_as_leader()
+    offset = f'raftlog_peer_clock_offset_seconds(?=.*peer="{wrong.id}")'
+    cluster.wait_until(lambda: abs((right.metric(offset) or 0) - error) < 5, "the skew is exported")
+    cluster.wait_until(lambda: "the clock of a peer differs" in right.stderr, "the skew is logged")
+    third.kill()
+    write_as_leader()
+    third.start()
+    cluster.wait_until_ready()
+    write_as_leader()
+    cluster.stop_and_verify()
+
+    entries = wrong.log.read("--json").records
+    times = [datetime.fromisoformat(e["time"].replace("Z", "+00:00")).timestamp() for e in entries]
+    assert times == sorted(times)
+    assert start - 1 < times[0] and times[-1] < time.time() + 1

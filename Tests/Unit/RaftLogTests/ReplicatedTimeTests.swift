@@ -1,0 +1,126 @@
+import LogFormat
+import LogStorage
+import RaftLogTesting
+import Testing
+
+/// Tests the times of replicated entries, with clocks that are wrong.
+@Suite struct ReplicatedTimeTests {
+  private static let month = 30 * 86_400_000
+  private let cluster: TestCluster<ReplicatedLog<Int>>
+
+  init() throws {
+    cluster = try TestCluster { ReplicatedLog(codec: .json(Int.self), configuration: $0) }
+  }
+
+  private var trueTime: LogTime {
+    LogTime(milliseconds: UInt64(SimulatedHost.wallClockStart)) + cluster.now
+  }
+
+  private func setClocks(of nodes: [NodeID], aheadBy milliseconds: Int) {
+    for node in nodes { cluster.host(of: node).setWallClockError(milliseconds: milliseconds) }
+  }
+
+  /// Appends an entry after a few seconds, and returns the error of its time in whole seconds.
+  private func errorOfNextEntry() async throws -> Int {
+    cluster.advance(by: .seconds(3))
+    let log = cluster[try cluster.leader()]
+    let entry = try await cluster.run {
+      let index = try await log.append(0)
+      return try await log.entries(from: .index(index)).first { _ in true }
+    }
+    return Int(((try #require(entry).time - trueTime) / .seconds(1)).rounded())
+  }
+
+  @Test(arguments: [month, -month]) func wrongLeaderDoesNotMoveTheTime(error: Int) async throws {
+    #expect(try await errorOfNextEntry() == 0)
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    setClocks(of: [leader], aheadBy: error)
+    #expect(try await errorOfNextEntry() == 0)
+    // The wrong clock is now one of two that are known.
+    cluster.kill(follower)
+    for _ in 1...4 { #expect(try await errorOfNextEntry() == 0) }
+    try cluster.restart(follower)
+    #expect(try await errorOfNextEntry() == 0)
+    #expect(try cluster.leader() == leader)
+  }
+
+  @Test func timeFollowsAMajorityThatIsCorrected() async throws {
+    setClocks(of: [1, 2], aheadBy: Self.month)
+    #expect(try await errorOfNextEntry() == Self.month / 1000)
+    setClocks(of: [1], aheadBy: Self.month - 900)
+    setClocks(of: [2], aheadBy: Self.month - 900)
+    #expect(try await errorOfNextEntry() == Self.month / 1000)
+    setClocks(of: [1], aheadBy: 0)
+    #expect(try await errorOfNextEntry() == 0)
+  }
+
+  @Test func slowLinksDoNotMakeClocksAppearBehind() async throws {
+    #expect(try await errorOfNextEntry() == 0)
+    let leader = try cluster.leader()
+    let end = UInt64((cluster.now + .seconds(3)) / .nanoseconds(1))
+    for peer in cluster.nodes { cluster.host(of: peer).stallLink(to: leader, until: end) }
+    for _ in 1...2 { #expect(try await errorOfNextEntry() == 0) }
+  }
+
+  /// With a slow clock in the quorum, only the log itself tells the time.
+  @Test(arguments: [false, true]) func timeContinuesAfterARestartOfAllNodes(compacts: Bool)
+    async throws
+  {
+    #expect(try await errorOfNextEntry() == 0)
+    for _ in 1...2 where compacts {
+      try await cluster.run {
+        let log = cluster[try cluster.leader()]
+        try await log.trim(before: log.bounds.lastIndex + 1)
+        for id in cluster.nodes {
+          _ = try await cluster[id].bounds
+          try await cluster[id].takeSnapshot()
+        }
+      }
+    }
+    for node in cluster.nodes { cluster.kill(node) }
+    cluster.advance(by: .seconds(60))
+    for node: NodeID in [1, 2] { try cluster.restart(node) }
+    setClocks(of: [1], aheadBy: -Self.month)
+    #expect(try await errorOfNextEntry() == -60)
+    try cluster.restart(3)
+    #expect(try await errorOfNextEntry() == 0)
+  }
+
+  @Test func readStartsAtTheSameEntryOnEveryNode() async throws {
+    try await cluster.run {
+      var times: [LogTime] = []
+      for value in 0..<40 {
+        times.append(trueTime - .milliseconds(50))
+        try await cluster[1].append(value)
+        try await cluster.sleep(for: .milliseconds(100))
+      }
+      for id in cluster.nodes {
+        for first in [0, 1, 17, 39] {
+          let values = try await cluster[id].entries(from: .time(times[first])).values()
+          #expect(values == Array(first..<40))
+        }
+        #expect(try await cluster[id].entries(from: .time(trueTime)).values() == [])
+      }
+      let position = ReadPosition.time(trueTime + .seconds(1))
+      let reader = cluster.start { try await cluster[2].follow(from: position).first { _ in true } }
+      for value in 1...2 {
+        try await cluster.sleep(for: .milliseconds(600))
+        try await cluster[1].append(value)
+      }
+      #expect(try await reader.value?.value == 2)
+    }
+  }
+
+  @Test func stateMachineSeesTheTimeOfItsCommand() throws {
+    struct Stamp: StateMachine, Codable {
+      var time: LogTime?
+      mutating func apply(_ command: Int, context: CommandContext) { time = context.time }
+    }
+    let nodes = try TestCluster { ReplicatedStateMachine(Stamp(), codec: .json, configuration: $0) }
+    try nodes.perform(1)
+    let now = LogTime(milliseconds: UInt64(SimulatedHost.wallClockStart)) + nodes.now
+    let times = Set(try nodes.nodes.map { try nodes.read(on: $0) { $0.time } })
+    let time = try #require(times.first ?? nil)
+    #expect(times.count == 1 && now - .seconds(1) < time && time <= now)
+  }
+}
