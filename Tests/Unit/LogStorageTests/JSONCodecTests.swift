@@ -150,6 +150,20 @@ import Testing
     try expectRoundTrip(["NaN": Decimal(1)])
   }
 
+  /// `JSONEncoder` alone overflows a stack of 8 MiB at about 7,000 levels.
+  @Test(arguments: [257, 20_000]) func deepValueIsRefusedBeforeItIsEncoded(links: Int) throws {
+    indirect enum Chain: Codable, Equatable {
+      case end
+      case link(Chain)
+    }
+    func chain(_ count: Int) -> Chain { (0..<count).reduce(.end) { rest, _ in .link(rest) } }
+    let error = #expect(throws: EncodingError.self) {
+      try LogCodec.json([String: Chain].self).encode(["history": chain(links)])
+    }
+    #expect("\(error!)".contains("`history._0") && "\(error!)".contains("512 levels"))
+    try expectRoundTrip(chain(250))
+  }
+
   @Test func scalarsRoundTrip() throws {
     try expectRoundTrip([Int64.min, .max, (1 << 53) + 1, 0])
     try expectRoundTrip(["a": UInt64.max])

@@ -56,6 +56,9 @@ extension LogCodec<Bytes> {
 extension LogCodec where Value: Codable & SendableMetatype {
   /// Stores values of a `Codable` type as JSON with sorted keys.
   ///
+  /// Encoding throws an `EncodingError` for a value that JSON cannot reproduce, such as a NaN, or
+  /// one with more than 512 levels of nested values and optionals.
+  ///
   /// Decoding throws a `DecodingError` that names the field if a required field is missing, or if
   /// the JSON has a field, at any depth, whose value the type would lose. An older program
   /// therefore stops instead of building its state from part of a value.

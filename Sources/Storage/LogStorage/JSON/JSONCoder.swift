@@ -12,24 +12,13 @@ struct JSONCoder<Value: Codable>: Sendable {
   init() { encoder.outputFormatting = [.sortedKeys, .withoutEscapingSlashes] }
 
   func encode(_ value: Value) throws -> Data {
-    let text: Data
+    try LossCheck.run(on: value)
     do {
-      text = try encoder.encode(value)
+      return try encoder.encode(value)
     } catch EncodingError.invalidValue(let invalid, let context) {
       // The error gets logged, and the invalid value can be the application's entire state.
       throw EncodingError.invalidValue(type(of: invalid), context)
     }
-    // `JSONEncoder` writes `Decimal.nan` as a bare word, which no program could read again.
-    if text.contains(word: 0x4E_614E), (try? decoder.decode(AnyValue.self, from: text)) == nil {
-      let message = "a Decimal is NaN, which JSON cannot store; check for a division by zero"
-      throw EncodingError.invalidValue(
-        Decimal.nan, .init(codingPath: [], debugDescription: message))
-    }
-    // The word is the start of `null`, and a URL with a base has a slash.
-    if text.contains(word: 0x6E_756C) || text.contains(UInt8(ascii: "/")) {
-      try LossCheck.run(on: value)
-    }
-    return text
   }
 
   func decode(_ text: Data, ignoringUnknownFields: Bool) throws -> Value {
@@ -59,23 +48,7 @@ struct JSONCoder<Value: Codable>: Sendable {
   }
 }
 
-/// Decodes from any valid JSON.
-private struct AnyValue: Decodable {
-  init(from decoder: any Decoder) {}
-}
-
 extension Data {
-  /// Searches for three bytes, given as a big-endian number.
-  fileprivate func contains(word: UInt32) -> Bool {
-    var window: UInt32 = 0
-    let bytes = span
-    for i in bytes.indices {
-      window = (window << 8 | UInt32(bytes[i])) & 0xFF_FFFF
-      if window == word { return true }
-    }
-    return false
-  }
-
   /// A hash of JSON text that ignores the order of fields and elements, because a set encodes them
   /// in any order. The hash of an object or array is the sum of the hashes of its parts.
   fileprivate var unorderedHash: UInt64 {

@@ -4,8 +4,8 @@
   import Foundation
 #endif
 
-/// An encoder that only looks for the values that a node would decode from JSON as other values: a
-/// present optional that encodes as `null`, such as `.some(nil)`, and a `URL` with a base.
+/// An encoder that only looks for the values that a node could not decode from JSON, or would decode
+/// as other values. It must run before `JSONEncoder`, which overflows the stack on a deep value.
 final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingContainer {
   private struct Found: Error {
     let problem: String
@@ -13,6 +13,11 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
     var names: [String] = []
   }
 
+  /// The limit of `JSONDecoder`. Each level of the text is at least one level of the value.
+  private static let depthMax = 512
+
+  /// The number of values and nested containers around the contents of this encoder.
+  private let depth: Int
   private var isNull = false
   private var isContainer = false
   private(set) var count = 0
@@ -20,29 +25,43 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
   var codingPath: [any CodingKey] { [] }
   var userInfo: [CodingUserInfoKey: Any] { [:] }
 
+  private init(depth: Int) { self.depth = depth }
+
   static func run(on value: some Encodable) throws {
     do {
-      _ = try isNull(value)
+      _ = try isNull(value, depth: 0)
     } catch let found as Found {
-      let path = found.names.reversed().joined(separator: ".")
+      let path = found.names.reversed().prefix(8).joined(separator: ".")
       let message = "\(path.isEmpty ? "the value" : "`\(path)`") has \(found.problem)"
       throw EncodingError.invalidValue(path, .init(codingPath: [], debugDescription: message))
     }
   }
 
   /// Checks a value, and returns whether it encodes as `null`.
-  private static func isNull<Value: Encodable>(_ value: Value) throws -> Bool {
-    // A primitive type would call this method again.
+  private static func isNull<Value: Encodable>(_ value: Value, depth: Int) throws -> Bool {
+    guard depth <= depthMax else {
+      throw Found(
+        problem: "values nested more than \(depthMax) levels deep, which could not be decoded; "
+          + "store a recursive structure as an array")
+    }
+    // A primitive type would call this method again. The casts are slower than the comparisons.
     let type = Value.self
-    if type == String.self || type == Bool.self || type == Data.self || type is any Numeric.Type {
+    if type == String.self || type == Int.self || type == Bool.self || type == Data.self
+      || type == Double.self || type == Float.self || type is any FixedWidthInteger.Type
+    {
       return false
+    }
+    if type == Decimal.self {
+      guard (value as? Decimal)?.isNaN == true else { return false }
+      throw Found(
+        problem: "a Decimal that is NaN, which JSON cannot store; check for a division by zero")
     }
     if type == URL.self {
       guard (value as? URL)?.baseURL != nil else { return false }
       throw Found(
         problem: "a relative URL, which would be decoded as absolute; store its absoluteURL")
     }
-    let check = LossCheck()
+    let check = LossCheck(depth: depth + 1)
     try value.encode(to: check)
     guard check.isNull, !check.isContainer else { return false }
     // An optional encodes a value only if it is present.
@@ -56,7 +75,7 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
 
   func encodeNil() { isNull = true }
   func encode(_ value: some Encodable) throws {
-    (isNull, count) = (try Self.isNull(value), count + 1)
+    (isNull, count) = (try Self.isNull(value, depth: depth), count + 1)
   }
   // The protocols' default implementations for these two types always throw.
   func encode(_ value: Int128) {}
@@ -67,19 +86,22 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
     isContainer = true
     return self
   }
-  func container<Key>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> { .init(Fields()) }
-  func nestedContainer<Key>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> {
-    .init(Fields())
+  func container<Key>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> {
+    .init(Fields(depth: depth))
   }
-  func nestedUnkeyedContainer() -> any UnkeyedEncodingContainer { LossCheck() }
-  func superEncoder() -> any Encoder { LossCheck() }
+  func nestedContainer<Key>(keyedBy type: Key.Type) -> KeyedEncodingContainer<Key> {
+    .init(Fields(depth: depth + 1))
+  }
+  func nestedUnkeyedContainer() -> any UnkeyedEncodingContainer { LossCheck(depth: depth + 1) }
+  func superEncoder() -> any Encoder { LossCheck(depth: depth + 1) }
 
   private struct Fields<Key: CodingKey>: KeyedEncodingContainerProtocol {
+    let depth: Int
     var codingPath: [any CodingKey] { [] }
 
     func encode(_ value: some Encodable, forKey key: Key) throws {
       do {
-        _ = try LossCheck.isNull(value)
+        _ = try LossCheck.isNull(value, depth: depth)
       } catch let found as Found {
         throw Found(problem: found.problem, names: found.names + [key.stringValue])
       }
@@ -94,10 +116,12 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
     func encode(_ value: UInt128, forKey key: Key) {}
     func nestedContainer<Nested>(keyedBy type: Nested.Type, forKey key: Key)
       -> KeyedEncodingContainer<Nested>
-    { .init(Fields<Nested>()) }
-    func nestedUnkeyedContainer(forKey key: Key) -> any UnkeyedEncodingContainer { LossCheck() }
-    func superEncoder() -> any Encoder { LossCheck() }
-    func superEncoder(forKey key: Key) -> any Encoder { LossCheck() }
+    { .init(Fields<Nested>(depth: depth + 1)) }
+    func nestedUnkeyedContainer(forKey key: Key) -> any UnkeyedEncodingContainer {
+      LossCheck(depth: depth + 1)
+    }
+    func superEncoder() -> any Encoder { LossCheck(depth: depth + 1) }
+    func superEncoder(forKey key: Key) -> any Encoder { LossCheck(depth: depth + 1) }
   }
 }
 
