@@ -40,7 +40,7 @@ public func testOneInput(_ data: UnsafeRawPointer?, _ size: Int) -> CInt {
       var keyspace = CommandSamples.state.keyspace
       let index = keyspace.appliedIndex + 1
       if let entry = try? CommittedTransaction(decoding: content.span) {
-        _ = keyspace.apply(entry, at: index).map(\.reply)
+        _ = keyspace.apply(entry, at: index, time: LogTime(milliseconds: 5000)).map(\.reply)
       } else if let entry = try? CommittedRelocation(decoding: content.span) {
         keyspace.apply(entry, at: index)
       }
@@ -58,8 +58,7 @@ private func checkRequests(_ bytes: [UInt8]) {
   var (keyspace, log) = (Keyspace(extentBytes: 8192), [LogIndex: Bytes]())
   for request in requests {
     let index = keyspace.appliedIndex + 1
-    let transaction = Transaction(
-      time: 1000 * index, requests: [.command(request), .exec([request, request])])
+    let transaction = Transaction(requests: [.command(request), .exec([request, request])])
     let entry = transaction.encoded
     let committed = try? CommittedTransaction(decoding: entry.span)
     let command = try? Command(request)
@@ -70,7 +69,8 @@ private func checkRequests(_ bytes: [UInt8]) {
       (try? Transaction(decoding: entry)) == (command == nil ? nil : transaction),
       "arguments do not round-trip through a log entry")
     log[index] = entry
-    let replies = committed.map { keyspace.apply($0, at: index) } ?? []
+    let time = LogTime(milliseconds: 1000 * index)
+    let replies = committed.map { keyspace.apply($0, at: index, time: time) } ?? []
     let reply = loadRecords(of: .array(replies.map(\.reply)), from: log)
     for version in [ProtocolVersion.resp2, .resp3] {
       var writer = ByteWriter(capacity: 64)
@@ -189,10 +189,10 @@ private enum CommandSamples {
   /// The keyspace after all sample commands, and its log.
   static let state = lines.reduce(into: (keyspace: Keyspace(), log: [LogIndex: Bytes]())) {
     let index = $0.keyspace.appliedIndex + 1
-    let entry = Transaction(time: 9, requests: [.command(arguments(of: $1))]).encoded
+    let entry = Transaction(requests: [.command(arguments(of: $1))]).encoded
     guard let committed = try? CommittedTransaction(decoding: entry.span) else { return }
     $0.log[index] = entry
-    _ = $0.keyspace.apply(committed, at: index)
+    _ = $0.keyspace.apply(committed, at: index, time: LogTime(milliseconds: 9))
   }
 
   private static func arguments(of line: String) -> [[UInt8]] {
@@ -207,7 +207,7 @@ private enum CommandSamples {
     for (i, line) in lines.enumerated() {
       let arguments = arguments(of: line)
       let requests: [Request] = [.command(arguments), .exec([arguments], options), .exec([])]
-      let entry = Transaction(time: 9, requests: requests).encoded
+      let entry = Transaction(requests: requests).encoded
       seeds.append(("entry-\(i)", [2] + entry.array))
       seeds.append(("line-\(i)", [1] + Array((line + "\n").utf8)))
     }

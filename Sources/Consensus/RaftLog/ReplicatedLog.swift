@@ -187,9 +187,8 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   ///   - bytes: The amount of log to keep, measured on the leader's disk, or `nil` for no limit.
   ///     The leader trims whole segments, so it keeps up to two segments more; see
   ///     `EngineOptions.segmentBytes`.
-  ///   - age: How long to keep an entry, by the leaders' wall clocks, or `nil` for no limit. An
-  ///     entry may be kept about 2% longer. Entries that were appended without an age limit count
-  ///     as appended now.
+  ///   - age: How long to keep an entry after its `LogEntry.time`, or `nil` for no limit. An entry
+  ///     may be kept about 2% longer.
   /// - Throws: The errors of `append`, or `invalidRequest` if a limit is not positive.
   public func setRetention(bytes: Int? = nil, age: Duration? = nil) async throws(ReplicatedLogError)
   {

@@ -252,7 +252,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
 
   /// Performs an encoded command, without waiting for its version to become active.
   package func perform(
-    payload: Bytes, fence: Term? = nil, freesSpace: Bool = false,
+    payload: Bytes, fence: Term? = nil, freesSpace: Bool = false, isCopy: Bool = false,
     _ reply: consuming @escaping @Sendable (Result<Machine.Output, ReplicatedLogError>) -> Void
   ) {
     let runtime = preparedRuntime
@@ -261,9 +261,9 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     {
       return reply(.failure(error))
     }
-    unsafe runtime.perform(
-      payload, options: ProposalOptions(fence: fence, freesSpace: freesSpace),
-      for: ProposalWaiter(reply))
+    var options = ProposalOptions(fence: fence, freesSpace: freesSpace)
+    options.isCopy = isCopy
+    unsafe runtime.perform(payload, options: options, for: ProposalWaiter(reply))
   }
 
   /// This method is never inlined, so that only an upgrade pays for its type metadata.

@@ -31,12 +31,6 @@ package final class NodeHandle: Sendable {
     leaderTimeout = options.leaderTimeout
     self.host = host
     self.applier = applier
-    var options = options
-    if let machine = applier.timestamping {
-      options.node.rewriteForwarded = {
-        machine.replacingTime(in: $0, with: host.wallClockMilliseconds)
-      }
-    }
     loop = NodeDriver(
       options, host: host, directory: directory, applier: applier, leadership: leadership,
       onStop: onStop)
@@ -46,6 +40,9 @@ package final class NodeHandle: Sendable {
 
   /// The lowest `NodeOptions.stateBytesMax` of this node and the voters.
   package var stateBytesMax: Int? { loop.peers.stateLimits.lowest }
+
+  /// This node's estimate of the time that an entry would get now. Any thread may read it.
+  package var time: LogTime { loop.peers.time }
 
   /// See `Applier.activeVersion`.
   package var activeVersion: Int { applier.activeVersion }

@@ -55,8 +55,8 @@ package struct Keyspace: Sendable {
   package internal(set) var appliedIndex: LogIndex = 0
   /// The version that a change gives to a key. Every entry has its own, whatever its kind.
   package var version: LogIndex { appliedIndex }
-  /// The leader's time as of the last applied transaction, in milliseconds since the Unix epoch. It
-  /// alone decides which keys have expired.
+  /// The time of the last applied transaction, in milliseconds since the Unix epoch. It alone
+  /// decides which keys have expired.
   var clock: Int64 = 0
   /// The pass over the keys that is in progress.
   var sweep: Sweep?
@@ -70,8 +70,8 @@ package struct Keyspace: Sendable {
   /// The budget for building one reply, in bytes. Clients must split larger reads. The value may
   /// differ between nodes, because it affects only replies.
   package internal(set) var replyBytesMax: Int
-  /// This node's time, from which reads compute TTLs and idle times if it is after `clock`. Set it
-  /// only on a copy, because it must not influence a write.
+  /// This node's estimate of the current time, from which reads compute TTLs and idle times if it is
+  /// after `clock`. Set it only on a copy, because it must not influence a write.
   package var localTime: UInt64 = 0
   /// Shared by all copies of the keyspace.
   package let lookups: LookupCounts

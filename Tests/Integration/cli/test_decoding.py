@@ -67,10 +67,9 @@ def test_dump_decodes_commands_transactions_and_sessions(node):
     ]
 
 
-def test_dump_prints_the_time_of_a_request(node):
+def test_stream_id_has_the_time_of_its_entry(node):
     time = int(node.call("XADD", "s", "*", "f", "v").split("-")[0])
-    assert select(dump(node, "--json"), timeMilliseconds=time)
-    text = dump(node).stdout.split("received ")[1].split()[0]
+    [text] = [entry["time"] for entry in dump(node, "--json").records if entry.get("requests")]
     assert round(datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp() * 1000) == time
 
 
@@ -117,12 +116,10 @@ def test_malformed_transaction_is_printed_as_bytes(node):
     [segment] = node.log.segments()
     start = segment.read_bytes().index(b"\nKV:")
     # Change the version, and then each byte from the request count through the key's length.
-    for offset in [4, *range(13, 33)]:
+    for offset in range(4, 25):
         forge(segment, start + offset)
         assert has_line(dump(node, "--payload", "--key", "other").stdout, r'"\\nKV:.*value"$')
         forge(segment, start + offset)
-    forge(segment, start + 8)
-    assert "ms after the epoch" in dump(node).stdout
 
 
 def test_dump_decodes_a_configuration(cluster, node):

@@ -9,8 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 
-from harness.faults import wrong_clock
-
 HOUR = 3_600_000
 
 
@@ -210,39 +208,4 @@ def test_deadlines_survive_failover_and_restart(cluster):
     for node in cluster:
         node.start()
     check()
-    cluster.stop_and_verify()
-
-
-@pytest.mark.linux
-@pytest.mark.parametrize("seconds", [86_400, -86_400], ids=["ahead", "behind"])
-def test_clock_of_a_follower_does_not_affect_deadlines(cluster, seconds):
-    def other_leader():
-        if (leader := cluster.current_leader()) is not follower:
-            return leader
-        follower.try_call("RAFT", "TRANSFER", follower.id % 3 + 1)
-
-    def check():
-        leader = cluster.wait_until(other_leader, "a node with a correct clock is the leader")
-        leader.call("FLUSHALL")
-        start = now()
-        leader.call("SET", "from leader", "v", "PX", HOUR)
-        leader.call("XRETENTION", "SET", "s", "MKSTREAM", "MAXAGE", 3600)
-        follower.call("SET", "from follower", "v", "PX", HOUR)
-        id = follower.call("XADD", "s", "*", "f", "v")
-        end = now()
-        assert start <= int(id.split("-")[0]) <= end
-        follower.call("SET", "short", "v", "PX", 50)
-        for node in cluster:
-            wait_for(node, 0, "EXISTS", "short")
-            for key in ("from leader", "from follower"):
-                assert node.call("GET", key) == "v"
-                assert start <= node.call("PEXPIRETIME", key) - HOUR <= end
-            assert node.call("XRANGE", "s", id, id)
-        # The remaining time uses the later of the node's clock and the time of the last entry.
-        assert (follower.call("PTTL", "from leader") == 0) == (seconds > 0)
-
-    follower = cluster.start().follower()
-    follower.stop()
-    follower.start(env=wrong_clock(seconds))
-    cluster.retry_on_election(check)
     cluster.stop_and_verify()

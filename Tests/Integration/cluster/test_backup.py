@@ -248,8 +248,8 @@ def test_restore_keeps_streams_ends_sessions_and_stops_at_a_time(cluster):
     assert "added 1 object," in raftlog("backup", "--data", node.log, "--to", "archive").stdout
 
     flush = walinspect("dump", "--json", "--key", "none", "archive").records[0]
-    time = datetime.fromtimestamp(0, timezone(timedelta(hours=2)))
-    time += timedelta(milliseconds=flush["timeMilliseconds"] - 1)
+    time = datetime.fromisoformat(flush["time"].replace("Z", "+00:00")) - timedelta(milliseconds=1)
+    time = time.astimezone(timezone(timedelta(hours=2)))
     restore(node, "--to-time", time.isoformat(timespec="milliseconds"))
     assert contents(node) == expected
     assert node.status()["term"] > term

@@ -19,14 +19,25 @@ def test_leader_with_a_wrong_clock_does_not_move_the_time(cluster, error):
     wrong.stop()
     wrong.start(env=wrong_clock(error))
     cluster.wait_until_ready()
+    cluster.wait_until(lambda: right.try_call("SET", "long", "v", "EX", 3600), "a write")
+    cluster.wait_until(lambda: right.try_call("XRETENTION", "SET", "s", "MKSTREAM", "MAXAGE", 3600), "a write")
+    ids = []
 
     def write_as_leader():
         def attempt():
             if (leader := cluster.leader()) is not wrong:
                 leader.try_call("RAFT", "TRANSFER", wrong.id)
-            return leader is wrong and wrong.try_call("INCR", "n")
+            return leader is wrong and wrong.try_call("SET", "short", "v", "PX", 300)
+
+        def call(*command):
+            return cluster.wait_until(lambda: wrong.try_call(*command), f"a reply to {command}")
 
         cluster.wait_until(attempt, "a write while the node with the wrong clock leads")
+        cluster.wait_until(lambda: wrong.try_call("EXISTS", "short") == 0, "expiry continues")
+        assert 0 <= 3600 - call("TTL", "long") < time.time() - start + 1
+        ids.append(call("XADD", "s", "*", "f", "v"))
+        assert start - 1 < int(ids[-1].split("-")[0]) / 1000 < time.time() + 1
+        assert call("XRANGE", "s", ids[0], ids[0])
 
     write_as_leader()
     offset = f'raftlog_peer_clock_offset_seconds(?=.*peer="{wrong.id}")'

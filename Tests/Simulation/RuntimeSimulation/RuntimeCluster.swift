@@ -167,8 +167,8 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   }
 
   func didStart(_ node: NodeID) {
-    times.set(nodes.host(of: node), of: node)
     workload.didStart(nodes[node], on: nodes.host(of: node))
+    times.set(nodes.host(of: node), of: node)
   }
 
   private func resetConnections(of node: NodeID) {

@@ -49,6 +49,12 @@ final class RuntimeOracle: @unchecked Sendable {
     let errors = leaders.values.map { clockErrors[$0] ?? 0 }
     return (errors.min() ?? 0)...(errors.max() ?? 0)
   }
+  /// The errors that the log's time can inherit from any of the clocks, in milliseconds.
+  var clockErrorRange: ClosedRange<Int> {
+    min(clockErrors.values.min() ?? 0, 0)...max(clockErrors.values.max() ?? 0, 0)
+  }
+  /// Whether a minority of the clocks may be days behind. The log's time can then lag by an outage.
+  var hasSlowMinority = false
   /// The last time at which a node installed a snapshot or ran out of space, in nanoseconds.
   private var lastPinOverride: UInt64?
   private let trace: ((String) -> Void)?

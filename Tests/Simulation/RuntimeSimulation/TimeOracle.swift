@@ -24,15 +24,14 @@ final class TimeOracle: @unchecked Sendable {
   init(_ plan: RuntimePlan, _ oracle: RuntimeOracle, seed: UInt64) {
     (self.oracle, random) = (oracle, SplitMix64(seed: seed))
     errorChoices = random.pick([[0, 30], [0, 30, -30], [30], [-30]]).map { $0 * Self.day }
-    // Expiry, retention and the archive still use the leader's own clock. A change of the members
-    // can turn a minority into a majority.
-    guard !plan.archives, [.inMemory, .persistent].contains(plan.clientKind),
-      !plan.kinds.contains(.changeMembers)
-    else { return }
+    // The archive uses the leader's own clock. A change of the members can turn a minority into a
+    // majority.
+    guard !plan.archives, !plan.kinds.contains(.changeMembers) else { return }
     let first = random.next(below: plan.nodes)
     for i in 0..<(plan.nodes - 1) / 2 {
       wrongClocks[NodeID((first + i) % plan.nodes + 1)] = random.pick(errorChoices)
     }
+    oracle.hasSlowMinority = !wrongClocks.isEmpty && errorChoices.contains { $0 < 0 }
   }
 
   /// Sets the clock of a node that has started.
@@ -69,17 +68,14 @@ final class TimeOracle: @unchecked Sendable {
     if let leader = oracle.leaders[term], wrongClocks[leader] ?? 0 != 0 {
       oracle.count(.entryFromWrongClock)
     }
-    let errors = [0] + oracle.clockErrors.values
-    let (slowest, fastest) = (errors.min()!, errors.max()!)
+    let (slowest, fastest) = (oracle.clockErrorRange.lowerBound, oracle.clockErrorRange.upperBound)
     if time > Int(oracle.world.now / 1_000_000) + fastest + Self.tolerance {
       fail("is in the future")
     }
     if let previous = times[index - 1], time < previous, fastest - slowest < 500 {
       fail("is before that of the previous entry, \(previous) ms")
     }
-    guard wrongClocks.isEmpty || errorChoices.allSatisfy({ $0 >= 0 }),
-      let election = oracle.electionTimes[term]
-    else { return }
+    guard !oracle.hasSlowMinority, let election = oracle.electionTimes[term] else { return }
     if time < Int(election / 1_000_000) + slowest - Self.lag {
       fail("is before its leader's election")
     }

@@ -154,8 +154,8 @@ struct ManifestFileTests {
   }
 
   @Test func excessiveTermRunCountIsRejected() {
-    // The count follows the kind, UID, ordinal, offset, index, term and checksum.
-    let offset = 1 + 16 + 4 + 8 + 8 + 8 + 4
+    // The count follows the kind, UID, ordinal, offset, index, term, checksum and statistics.
+    let offset = 1 + 16 + 4 + 8 + 8 + 8 + 4 + 17
     #expect(errorCode { try decode(patched(Self.changes[3], at: offset, with: UInt32.max)) } != nil)
     #expect(errorCode { try decode(patched(Self.changes[3], at: offset, with: UInt32(2))) } == nil)
     #expect(
@@ -230,7 +230,7 @@ struct ManifestFileTests {
   }
 
   @Test func versionAndFeatureBitsDetermineAccess() throws {
-    #expect(errorCode { try decodeHeader(patchedHeader(at: 12, with: UInt16(2))) } == .unsupported)
+    #expect(errorCode { try decodeHeader(patchedHeader(at: 12, with: UInt16(3))) } == .unsupported)
     #expect(errorCode { try decodeHeader(patchedHeader(at: 12, with: UInt16(0))) } == .unsupported)
     for bit in 0..<32 {
       let incompatible = patchedHeader(at: 24, with: UInt32(1) << bit)

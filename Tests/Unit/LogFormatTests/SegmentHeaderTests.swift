@@ -56,7 +56,7 @@ struct SegmentHeaderTests {
 
   // MARK: Versions
 
-  @Test(arguments: [0, 2, UInt16.max] as [UInt16])
+  @Test(arguments: [0, 1, 3, UInt16.max] as [UInt16])
   func unknownMajorVersionIsUnsupported(_ major: UInt16) {
     #expect(errorCode { try decode(patched(at: 12, with: major)) } == .unsupported)
   }

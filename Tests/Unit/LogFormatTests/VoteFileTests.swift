@@ -82,7 +82,7 @@ struct VoteFileTests {
   }
 
   @Test func unknownMajorVersionIsUnsupported() {
-    for major in [0, 2, UInt16.max] as [UInt16] {
+    for major in [0, 1, 3, UInt16.max] as [UInt16] {
       #expect(errorCode { try decode(patched(at: 12, with: major)) } == .unsupported)
     }
     #expect(errorCode { try decode(patched(at: 14, with: UInt16(9))) } == nil)

@@ -50,7 +50,7 @@ import Testing
     let log = try makeLog()
     let (first, second) = (ManifestHeader.names[0], ManifestHeader.names[1])
     try log.disk.flipBit(first, at: 100)
-    let newer = try log.disk.bytes(of: second).replacing(at: 12, with: UInt16(2))
+    let newer = try log.disk.bytes(of: second).replacing(at: 12, with: UInt16(3))
       .updatingChecksum(at: 8, covering: 12..<Layout.manifestHeader)
     try log.disk.write(newer, to: second, at: 0)
     let finding = try #require(try log.diagnose().findings.first { $0.verdict == .unsupported })

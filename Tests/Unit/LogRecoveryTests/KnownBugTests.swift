@@ -125,7 +125,7 @@ struct KnownBugTests {
   @Test func newerMajorVersionIsUnsupported() throws {
     for structure in Structure.allCases {
       var log = try makeLog(2)
-      try forgeField(structure, of: &log, at: 12, with: UInt16(2))
+      try forgeField(structure, of: &log, at: 12, with: UInt16(3))
       #expect(try log.diagnose().findings.map(\.verdict).contains(.unsupported), "\(structure)")
       try log.expectOpenFails(.unsupported)
     }
@@ -161,7 +161,7 @@ struct KnownBugTests {
 
   @Test func newerVoteFileWithoutManifestIsNotOverwritten() throws {
     var log = try LogFixture()
-    try forgeField(.vote, of: &log, at: 12, with: UInt16(2))
+    try forgeField(.vote, of: &log, at: 12, with: UInt16(3))
     for name in ManifestHeader.names { try log.disk.remove(name) }
     try log.expectOpenFails(.unsupported)
   }

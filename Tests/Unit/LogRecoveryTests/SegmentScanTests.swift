@@ -112,7 +112,7 @@ struct SegmentScanTests {
     var generator = SeededGenerator(seed: seed)
     var segment = try SegmentFixture()
     try segment.appendEntry()
-    let last = try segment.appendEntry(6000)
+    let last = try segment.appendEntry(5980)
     let dataSectors = (last.bodyEnd - last.offset + Layout.sector - 1) / Layout.sector
     let sectors = last.bytes.count / Layout.sector
     #expect(dataSectors == 12 && sectors == 16)
@@ -725,7 +725,7 @@ struct SegmentScanTests {
 
   @Test func bodyWithUnknownCodecOrFieldsIsUnsupported() throws {
     // The offsets of the codec and the reserved bytes in the batch header.
-    for offset in [4, 5, 7, 60] {
+    for offset in [4, 5, 7] {
       var segment = try SegmentFixture()
       try segment.appendEntry()
       let last = try segment.appendEntry()

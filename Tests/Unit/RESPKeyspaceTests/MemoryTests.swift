@@ -12,7 +12,7 @@ import Testing
 
   @discardableResult
   private func run(_ requests: [Request], on keyspace: inout Keyspace) throws -> [Reply] {
-    try keyspace.apply(Transaction(time: 1, requests: requests)).map(\.reply)
+    try keyspace.apply(TimedTransaction(time: 1, requests: requests)).map(\.reply)
   }
 
   private func restoredCopy(of keyspace: Keyspace) throws -> Keyspace {
@@ -124,7 +124,7 @@ import Testing
     let requests =
       [command("SET a", valueBytes: 50_000), command("SET b", valueBytes: 50_000)]
       + ["GET a", "MGET a a c", "STRLEN b", "DBSIZE", "XRANGE s - +"].map { command($0) }
-    let pending = try keyspace.apply(Transaction(time: 1, requests: requests))
+    let pending = try keyspace.apply(TimedTransaction(time: 1, requests: requests))
     let detached = pending.map(\.detached)
     #expect(detached.map(\.reply) == pending.map(\.reply))
     #expect((50_000..<52_000).contains(PendingReply.retainedBytes(of: detached)))
@@ -135,7 +135,7 @@ import Testing
     var keyspace = Keyspace()
     let appends = Array(repeating: command("XADD s * f", valueBytes: 10_000), count: 10)
     let reads = ["XRANGE s - + COUNT 1", "XREAD COUNT 1 STREAMS s 0"].map { command($0) }
-    let pending = try keyspace.apply(Transaction(time: 1, requests: appends + reads))
+    let pending = try keyspace.apply(TimedTransaction(time: 1, requests: appends + reads))
     #expect(PendingReply.retainedBytes(of: pending.map(\.detached)) < 1000)
     #expect(keyspace.usedBytes < 1000)
   }

@@ -75,7 +75,7 @@ import Testing
     var keyspace = Keyspace(replyBytesMax: replyBytesMax)
     let lines = (1...count).map { "XADD s \($0) f v" } + ["XGROUP CREATE s g 0", "RAFT SESSION"]
     _ = try keyspace.apply(
-      Transaction(time: 1, requests: lines.map { .command(Shell.arguments($0)) }))
+      TimedTransaction(time: 1, requests: lines.map { .command(Shell.arguments($0)) }))
     return keyspace
   }
 
@@ -84,7 +84,7 @@ import Testing
     var keyspace = try makeStream(count: 100, replyBytesMax: 20_000)
     let lines = ["XREADGROUP GROUP g c STREAMS s >"] + Array(repeating: line, count: 50)
     let replies = try keyspace.apply(
-      Transaction(time: 2, requests: lines.map { .command(Shell.arguments($0)) }))
+      TimedTransaction(time: 2, requests: lines.map { .command(Shell.arguments($0)) }))
     #expect(PendingReply.retainedBytes(of: replies) < 40_000)
     #expect(Shell.text(replies[50].reply).hasPrefix("-REPLYDROPPED"))
   }
@@ -94,7 +94,7 @@ import Testing
     var (keyspace, options) = (try makeStream(count: 3), ExecOptions())
     options.session = RequestNumber(session: 1, number: 2)
     let read = Shell.arguments("RAFT SESSION 1 1 XREADGROUP GROUP g c STREAMS s >")
-    let transaction = Transaction(time: 2, requests: [.command(read), .exec([read], options)])
+    let transaction = TimedTransaction(time: 2, requests: [.command(read), .exec([read], options)])
     let replies = try keyspace.apply(transaction)
     var counts: [Int] = []
     for reply in replies { reply.forEachRecordList { counts.append($0.count) } }
@@ -105,7 +105,7 @@ import Testing
     var (keyspace, options) = (try makeStream(count: 1000), ExecOptions())
     options.session = RequestNumber(session: 1, number: 1)
     let ranges = Array(repeating: Shell.arguments("XRANGE s - +"), count: 70)
-    let transaction = Transaction(time: 2, requests: [.exec(ranges, options)])
+    let transaction = TimedTransaction(time: 2, requests: [.exec(ranges, options)])
     _ = try keyspace.apply(transaction)
     #expect(Shell.text(try keyspace.apply(transaction)[0].reply).hasPrefix("-REPLYDROPPED"))
   }
@@ -115,9 +115,9 @@ import Testing
     var keyspace = try makeStream(count: 1000, replyBytesMax: 20_000)
     let setup = ["XREADGROUP GROUP g c STREAMS s >"] + (0..<1000).map { "SET k\($0) v" }
     _ = try keyspace.apply(
-      Transaction(time: 2, requests: setup.map { .command(Shell.arguments($0)) }))
+      TimedTransaction(time: 2, requests: setup.map { .command(Shell.arguments($0)) }))
     let commands = Array(repeating: Shell.arguments(line), count: 20)
-    let reply = try keyspace.apply(Transaction(time: 3, requests: [.exec(commands)]))[0].reply
+    let reply = try keyspace.apply(TimedTransaction(time: 3, requests: [.exec(commands)]))[0].reply
     guard case .array(let items) = reply else { throw CommandError("EXEC returned \(reply)") }
     #expect(!Shell.text(items[0]).hasPrefix("-") && Shell.text(items.last!).hasPrefix("-ERR"))
   }

@@ -76,7 +76,7 @@ import Testing
     ] { _ = shell.run(line) }
     let records = shell.keyspace.snapshotRecords
     let lines = Self.templates.map { line(from: $0.replacing("%s", with: "s0")) }
-    let transaction = try Transaction(
+    let transaction = try TimedTransaction(
       time: 2000, requests: lines.map { .command(Shell.arguments($0)) }
     ).committed()
     var (accepted, rejected) = (0, 0)
@@ -90,7 +90,9 @@ import Testing
         }
         accepted += 1
         _ = keyspace.planRelocation(bytesMax: .max)
-        _ = keyspace.apply(transaction, at: keyspace.appliedIndex + 1).map(\.reply)
+        _ = keyspace.apply(
+          transaction, at: keyspace.appliedIndex + 1, time: LogTime(milliseconds: 2000)
+        ).map(\.reply)
         #expect(try Keyspace(restoring: keyspace.snapshotRecords).usedBytes == keyspace.usedBytes)
       }
     }

@@ -152,8 +152,7 @@ import Testing
   /// As in Redis, a failed command neither rolls back nor aborts the transaction.
   @Test mutating func transactionContinuesAfterFailedCommand() throws {
     let lines = ["SET a x", "INCR a", "SET b 1", "GET a"]
-    let transaction = Transaction(time: 5, requests: [.exec(lines.map(Shell.arguments))])
-    #expect(try transaction.committed().time == 5)
+    let transaction = TimedTransaction(time: 5, requests: [.exec(lines.map(Shell.arguments))])
     let text = Shell.text(try shell.keyspace.apply(transaction)[0].reply)
     #expect(text == "*4 +OK -ERR value is not an integer or out of range +OK $1 x")
   }
@@ -164,7 +163,7 @@ import Testing
   mutating func committedUnsupportedCommandThrows(_ line: String) {
     let error = #expect(throws: FormatError.self) {
       try shell.keyspace.apply(
-        Transaction(
+        TimedTransaction(
           time: 5, requests: [.exec([Shell.arguments("SET b 1"), Shell.arguments(line)])]))
     }
     #expect(error?.code == .unsupported)
@@ -196,7 +195,7 @@ import Testing
     let value = String(repeating: "v", count: 1 << 20)
     #expect(shell.run("SET long \(value)") == "+OK")
     let getset = Request.command(Shell.arguments("GETSET long \(value)"))
-    let transaction = Transaction(time: 5, requests: Array(repeating: getset, count: 70))
+    let transaction = TimedTransaction(time: 5, requests: Array(repeating: getset, count: 70))
     let replies = try shell.keyspace.apply(transaction).map(\.reply)
     #expect(replies.count == 70 && replies.allSatisfy { $0 == .bulk(Array(value.utf8)) })
   }
@@ -206,7 +205,7 @@ import Testing
   @Test mutating func readsSeeStateAtTheirPositionInTransaction() throws {
     let lines = ["SET a 1", "GET a", "SET a 2", "GET a", "DEL a", "GET a"]
     let requests = lines.map { Request.command(Shell.arguments($0)) }
-    let pending = try shell.keyspace.apply(Transaction(time: 5, requests: requests))
+    let pending = try shell.keyspace.apply(TimedTransaction(time: 5, requests: requests))
     #expect(shell.run("SET a 3") == "+OK")
     #expect(pending.map { Shell.text($0.reply) } == ["+OK", "$1 1", "+OK", "$1 2", ":1", "$-1"])
   }
@@ -221,7 +220,7 @@ import Testing
     #expect(shell.run("SET long \(String(repeating: "v", count: 1 << 20))") == "+OK")
     let lines = Array(repeating: ["STRLEN long", "APPEND long x"], count: 500).flatMap { $0 }
     let requests = (lines + ["GET long"]).map { Request.command(Shell.arguments($0)) }
-    let transaction = Transaction(time: 5, requests: requests)
+    let transaction = TimedTransaction(time: 5, requests: requests)
     var replica = shell.keyspace
     let pending = try shell.keyspace.apply(transaction)
     let isDeferred = pending.map { if case .deferred = $0 { true } else { false } }

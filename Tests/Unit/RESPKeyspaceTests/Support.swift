@@ -4,7 +4,13 @@ import RESPCodec
 import RESPKeyspace
 import Testing
 
-extension Transaction {
+/// A transaction with the time of its entry.
+struct TimedTransaction {
+  let time: UInt64
+  let requests: [Request]
+
+  var encoded: Bytes { Transaction(requests: requests).encoded }
+
   /// Encodes and decodes the transaction, as if it had passed through the log.
   func committed() throws -> CommittedTransaction {
     try #require(try CommittedTransaction(decoding: encoded.span))
@@ -19,9 +25,11 @@ extension Keyspace {
   }
 
   mutating func apply(
-    _ transaction: Transaction, isAwaited: Bool = true
+    _ transaction: TimedTransaction, isAwaited: Bool = true
   ) throws -> [PendingReply] {
-    apply(try transaction.committed(), at: appliedIndex + 1, isAwaited: isAwaited)
+    apply(
+      try transaction.committed(), at: appliedIndex + 1,
+      time: LogTime(milliseconds: transaction.time), isAwaited: isAwaited)
   }
 
   var snapshotRecords: [Bytes] {
@@ -79,7 +87,7 @@ struct Shell {
 
   /// Applies one entry, and returns its replies in the format of `run`.
   mutating func apply(_ requests: [Request]) throws -> [String] {
-    let transaction = Transaction(time: time, requests: requests)
+    let transaction = TimedTransaction(time: time, requests: requests)
     log[keyspace.appliedIndex + 1] = transaction.encoded
     return try keyspace.apply(transaction).map { Self.text(loadRecords(of: $0.reply)) }
   }

@@ -7,9 +7,9 @@ import Testing
 /// Tests the encoding of transactions as log entries, which all future releases must be able to
 /// read.
 @Suite struct TransactionTests {
-  /// Encodes `SET k v`, then an `EXEC` of two `INCR n` commands, with a timestamp of 258 ms.
+  /// Encodes `SET k v`, then an `EXEC` of two `INCR n` commands.
   private static let writesEntry: [UInt8] =
-    Array("\nKV:".utf8) + [4, 2, 1, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0]
+    Array("\nKV:".utf8) + [5, 2, 0, 0, 0]
     + [0, 3, 0, 0, 0, 3, 0, 0, 0] + Array("SET".utf8) + [1, 0, 0, 0] + Array("k".utf8)
     + [1, 0, 0, 0] + Array("v".utf8)
     + [1, 2, 0, 0, 0] + increment + increment
@@ -17,7 +17,7 @@ import Testing
     [2, 0, 0, 0, 4, 0, 0, 0] + Array("INCR".utf8) + [1, 0, 0, 0] + Array("n".utf8)
   /// Encodes `RAFT SESSION`.
   private static let sessionEntry: [UInt8] =
-    Array("\nKV:".utf8) + [4, 2, 1, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0]
+    Array("\nKV:".utf8) + [5, 1, 0, 0, 0]
     + [0, 2, 0, 0, 0, 4, 0, 0, 0] + Array("RAFT".utf8) + [7, 0, 0, 0] + Array("SESSION".utf8)
 
   private func decode(_ bytes: [UInt8]) throws -> CommittedTransaction? {
@@ -29,17 +29,19 @@ import Testing
       .command(Shell.arguments("SET k v")),
       .exec([Shell.arguments("INCR n"), Shell.arguments("INCR n")]),
     ]
-    #expect(Transaction(time: 258, requests: requests).encoded.array == Self.writesEntry)
+    #expect(Transaction(requests: requests).encoded.array == Self.writesEntry)
     var keyspace = Keyspace()
-    let replies = keyspace.apply(try #require(try decode(Self.writesEntry)), at: 1).map(\.reply)
+    let replies = keyspace.apply(try #require(try decode(Self.writesEntry)), at: 1, time: .epoch)
+      .map(\.reply)
     #expect(replies == [.ok, .array([.integer(1), .integer(2)])])
     #expect(
-      keyspace.apply(try #require(try decode(Self.sessionEntry)), at: 2).map(\.reply) == [
-        .integer(1)
-      ])
+      keyspace.apply(try #require(try decode(Self.sessionEntry)), at: 2, time: .epoch).map(\.reply)
+        == [
+          .integer(1)
+        ])
   }
 
-  @Test(arguments: [1, 2, 3, 5] as [UInt8])
+  @Test(arguments: [1, 2, 3, 4, 6] as [UInt8])
   func otherFormatsAreRefused(version: UInt8) {
     var entry = Self.writesEntry
     entry[4] = version
@@ -61,7 +63,7 @@ import Testing
           // The modified bytes may still encode a valid transaction.
           guard let transaction = try? decode(corrupt) else { continue }
           var keyspace = Keyspace()
-          _ = keyspace.apply(transaction, at: 1)
+          _ = keyspace.apply(transaction, at: 1, time: .epoch)
         }
       }
     }

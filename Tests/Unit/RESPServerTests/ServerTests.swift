@@ -154,7 +154,7 @@ import Testing
 
   /// A node halts on an entry with an unsupported version or type. Skipping or misinterpreting
   /// the entry would make this replica diverge.
-  @Test(arguments: [("\nKV:\u{5}", "version 5"), ("\nKZ:\u{1}", "type of the entry")])
+  @Test(arguments: [("\nKV:\u{6}", "version 6"), ("\nKZ:\u{1}", "type of the entry")])
   func unsupportedEntryHaltsNode(entry: String, message: String) async throws {
     let error = await #expect(throws: NodeError.self) {
       try await withNode { port, node in

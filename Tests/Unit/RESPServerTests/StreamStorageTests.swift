@@ -38,7 +38,7 @@ import Testing
   }
 
   private func entry(_ command: [String]) -> Bytes {
-    Transaction(time: 1, requests: [.command(command.map { Array($0.utf8) })]).encoded
+    Transaction(requests: [.command(command.map { Array($0.utf8) })]).encoded
   }
 
   @discardableResult
@@ -105,23 +105,6 @@ import Testing
       return try handle.write(Bytes("?"), at: range.lowerBound)
     }
     Issue.record("node \(node) does not store \(text)")
-  }
-
-  // MARK: Time
-
-  @Test func leaderReplacesTheTimeOfForwardedTransactions() throws {
-    let leader = try cluster.leader()
-    let follower = try #require(cluster.nodes.first { $0 != leader })
-    let before = cluster.host(of: leader).wallClockMilliseconds
-    let payload = try #require(try read(try send("SET", "k", "v", on: follower), on: leader))
-    let transaction = try #require(try Transaction(decoding: payload))
-    #expect((before...cluster.host(of: leader).wallClockMilliseconds).contains(transaction.time))
-    #expect(Transaction.replacingTime(in: payload, with: 1) == entry(["SET", "k", "v"]))
-  }
-
-  @Test(arguments: ["", "\nKV:", "\nKV:\u{1}1234567", "a line of text that is long enough"])
-  func otherPayloadsKeepTheirBytes(_ text: String) {
-    #expect(Transaction.replacingTime(in: Bytes(text), with: 7) == Bytes(text))
   }
 
   // MARK: Reads and pins

@@ -111,6 +111,44 @@ import Testing
     }
   }
 
+  @Test(arguments: [month, -month]) func wrongLeaderTrimsByAgeOnTime(error: Int) async throws {
+    let leader = try cluster.leader()
+    try await cluster.run {
+      try await cluster[leader].append(1)
+      try await cluster[leader].setRetention(age: .seconds(10))
+      setClocks(of: [leader], aheadBy: error)
+      try await cluster.sleep(for: .seconds(9))
+      try await cluster[leader].append(2)
+      #expect(try await cluster[leader].entries().values() == [1, 2])
+      try await cluster.sleep(for: .seconds(2))
+      #expect(try await cluster[leader].entries().values() == [2])
+    }
+  }
+
+  /// The entries from the future fill several segments, which they share with correct ones.
+  @Test(arguments: [1, 400]) func entriesFromTheFutureExpireWithTheNext(count: Int) async throws {
+    let cluster = try TestCluster(nodes: 1) {
+      var configuration = $0
+      configuration.options.engine.segmentBytes = 64 << 10
+      return ReplicatedLog(codec: .json(Int.self), configuration: configuration)
+    }
+    let (log, future) = (cluster[1], Array(repeating: 2, count: count))
+    try await cluster.run {
+      for (error, values) in [(0, [1]), (Self.month, future), (0, [3])] {
+        cluster.host(of: 1).setWallClockError(milliseconds: error)
+        try await cluster.sleep(for: .seconds(10))
+        for value in values { try await log.append(value) }
+      }
+      try await log.setRetention(age: .seconds(15))
+      try await cluster.sleep(for: .seconds(1))
+      #expect(try await log.entries().values() == future + [3])
+      try await cluster.sleep(for: .seconds(9))
+      try await log.append(4)
+      try await cluster.sleep(for: .seconds(6))
+      #expect(try await log.entries().values() == [4])
+    }
+  }
+
   @Test func stateMachineSeesTheTimeOfItsCommand() throws {
     struct Stamp: StateMachine, Codable {
       var time: LogTime?

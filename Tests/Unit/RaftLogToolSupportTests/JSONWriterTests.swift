@@ -49,7 +49,7 @@ import Testing
     let json = JSONWriter(format: "test/1", entry: entry)
     #expect(
       String(decoding: json.finish(), as: UTF8.self)
-        == #"{"format":"test/1","index":7,"term":3,"kind":"data","crc":"c1d04330","#
-        + #""payload":"YQ=="}"#)
+        == #"{"format":"test/1","index":7,"term":3,"time":"1970-01-01T00:00:00.000Z","#
+        + #""kind":"data","crc":"c1d04330","payload":"YQ=="}"#)
   }
 }

@@ -100,7 +100,7 @@ import Testing
   }
 
   /// The offsets are in the payload, the batch header and the frame header.
-  @Test(arguments: [4096 + 130, 4096 + 70, 4096 + 10])
+  @Test(arguments: [4096 + 138, 4096 + 70, 4096 + 10])
   func corruptEntriesAreFetchedFromPeer(_ offset: Int) throws {
     let corruptFile = try segments[1]
     let first = try #require(SegmentName(corruptFile)?.firstIndex)
@@ -109,7 +109,7 @@ import Testing
     #expect(
       fixture.corruptionReports.count == 1
         && repairRequest
-          == RepairRequest(first: first, last: first, acceptsPartialBatch: offset == 4096 + 130)
+          == RepairRequest(first: first, last: first, acceptsPartialBatch: offset == 4096 + 138)
     )
     try replyToRepair([try batch(first)])
     let names = try segments
@@ -121,7 +121,7 @@ import Testing
   /// uncommitted entry at the same index.
   @Test func repairRejectsEntryWithDifferentTerm() throws {
     let first = try #require(SegmentName(try segments[1])?.firstIndex)
-    try flipBit(try segments[1], at: 4096 + 130)
+    try flipBit(try segments[1], at: 4096 + 138)
     fixture.step(.scrub)
     try replyToRepair([try batch(first, term: 2)])
     #expect(fixture.repairedFiles.isEmpty)
@@ -159,7 +159,7 @@ import Testing
   @Test func corruptActiveSegmentIsRolledAndRepaired() throws {
     let active = try #require(try segments.last)
     let first = try #require(SegmentName(active)?.firstIndex)
-    try flipBit(active, at: 4096 + 130)
+    try flipBit(active, at: 4096 + 138)
     fixture.step(.scrub)
     #expect(repairRequest == RepairRequest(first: first, last: first, acceptsPartialBatch: true))
     try replyToRepair([try batch(first)])
@@ -172,7 +172,7 @@ import Testing
   /// snapshot and compacts them too.
   @Test func corruptEntriesAreCompactedIfPeersCompactedThem() throws {
     let first = try #require(SegmentName(try segments[1])?.firstIndex)
-    try flipBit(try segments[1], at: 4096 + 130)
+    try flipBit(try segments[1], at: 4096 + 138)
     fixture.step(.scrub)
     try replyToRepair([], compacted: 20)
     #expect(fixture.snapshotRequestCount == 1)
@@ -198,7 +198,7 @@ import Testing
     let corruptFile = try #require(try segments.last { SegmentName($0)!.firstIndex <= 30 })
     let first = try #require(SegmentName(corruptFile)?.firstIndex)
     try #require(first > 21)
-    try flipBit(corruptFile, at: 4096 + 130)
+    try flipBit(corruptFile, at: 4096 + 138)
     fixture.step(.entryUnreadable(first, isRequired: true))
     try replyToRepair([], compacted: 35)
     // Once the node knows that it needs a snapshot, it rejects appends.
@@ -243,7 +243,7 @@ import Testing
     // A spurious read failure is harmless, because the scrub finds the entry intact.
     single.step(.entryUnreadable(first, isRequired: true))
     #expect(single.halt == nil && single.corruptionReports.isEmpty)
-    try single.flipBit(names[1], at: 4096 + 130)
+    try single.flipBit(names[1], at: 4096 + 138)
     single.step(.scrub)
     #expect(
       single.halt == nil && single.corruptionReports.count == 1
@@ -261,7 +261,7 @@ import Testing
   /// without a manifest must not conclude that those segments are obsolete.
   @Test func rebuiltSegmentIsRecoverableWithoutManifest() throws {
     let first = try #require(SegmentName(try segments[1])?.firstIndex)
-    try flipBit(try segments[1], at: 4096 + 130)
+    try flipBit(try segments[1], at: 4096 + 138)
     fixture.step(.scrub)
     try replyToRepair([try batch(first)])
     try expectRecoverableWithoutManifest()
@@ -270,7 +270,7 @@ import Testing
   @Test func adjacentRebuiltSegmentsAreRecoverableWithoutManifest() throws {
     for name in try segments[1...2] {
       let first = try #require(SegmentName(name)?.firstIndex)
-      try flipBit(name, at: 4096 + 130)
+      try flipBit(name, at: 4096 + 138)
       fixture.step(.scrub)
       try replyToRepair([try batch(first)])
     }
@@ -288,7 +288,7 @@ import Testing
       let replacement = try fixture.disk.list().map(\.name).first { $0.hasSuffix(".tmp") }
       guard corrupted.isEmpty, let replacement else { return }
       corrupted.append(replacement)
-      try fixture.flipBit(replacement, at: 4096 + 130)
+      try fixture.flipBit(replacement, at: 4096 + 138)
     }
     fixture.step(.scrub)
     #expect(corrupted.count == 1 && fixture.repairedFiles.isEmpty)

@@ -23,7 +23,7 @@ package struct ClockBounds: Hashable, Sendable {
 /// behind it. A minority of wrong clocks therefore cannot move it in either direction.
 package struct LogClock: Sendable {
   /// The log's time minus the monotonic time, in milliseconds.
-  private var offset: Int64
+  package private(set) var offset: Int64
   package var bounds = ClockBounds() { didSet { applyBounds() } }
 
   /// Creates a clock that continues from the last time in the log.

@@ -119,8 +119,8 @@ extension Node {
     case (.proposal, .entries(let entries)): return [encoded(entries, slice)]
     case (.forwarded, .packet(let packet)):
       // The batch was validated on arrival. Re-encode it now that its index and term are known.
-      let entries = state.haltingOnCorruption { [rewriteForwarded] () throws(FormatError) in
-        try PayloadBatch(packet.batches[0], rewriting: rewriteForwarded)
+      let entries = state.haltingOnCorruption { () throws(FormatError) in
+        try PayloadBatch(packet.batches[0])
       }
       return entries.map { [encoded($0, slice)] } ?? []
     case (.noop, _):

@@ -57,8 +57,6 @@ package struct Node: ~Copyable {
   /// cluster's first leader does. It is applied before any new command or linearizable read. The
   /// driver sets this before the first step.
   package var openingPayload: Bytes?
-  /// See `NodeOptions.rewriteForwarded`.
-  let rewriteForwarded: (@Sendable (Bytes) -> Bytes)?
   /// Events to pass to the core after the effects of its current step have been executed.
   var deferredEvents: [Event] = []
   /// Whether a sync of a snapshot or received file has failed. If so, the node does not record a
@@ -103,7 +101,6 @@ package struct Node: ~Copyable {
     self.repairer = repairer
     sender = FileSender(segmentBytesMin: options.segmentTransferBytesMin)
     noopPayload = options.noopPayload
-    rewriteForwarded = options.rewriteForwarded
     if let newest { retention.didRestore(from: newest) }
   }
 
@@ -360,10 +357,11 @@ package struct Node: ~Copyable {
   }
 
   /// Returns the reason to reject an empty or oversized proposal, or `nil` if it is acceptable.
-  package static func rejectionReason(for payloads: [Bytes], entryBytesMax: Int) -> RejectionReason?
+  package static func rejectionReason(for payloads: [Bytes], isCopy: Bool, entryBytesMax: Int)
+    -> RejectionReason?
   {
     if payloads.isEmpty { return .malformed }
-    if let oversized = payloads.first(where: { $0.count > entryBytesMax }) {
+    if !isCopy, let oversized = payloads.first(where: { $0.count > entryBytesMax }) {
       return .tooLarge(bytes: oversized.count, limit: entryBytesMax)
     }
     // A proposal must fit in one batch, and in one message if it is forwarded to the leader.
@@ -378,7 +376,8 @@ package struct Node: ~Copyable {
     _ id: RequestID, _ payloads: [Bytes], _ options: ProposalOptions
   ) {
     let entries = PayloadBatch(payloads, kind: options.kind)
-    if let reason = Self.rejectionReason(for: payloads, entryBytesMax: engine.options.entryBytesMax)
+    if let reason = Self.rejectionReason(
+      for: payloads, isCopy: options.isCopy, entryBytesMax: engine.options.entryBytesMax)
     {
       state.effects.append(.resolve(id, .rejected(reason)))
       return

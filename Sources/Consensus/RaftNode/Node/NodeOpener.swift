@@ -27,9 +27,6 @@ public struct NodeOptions: Sendable {
   public var segmentTransferBytesMin = 4 << 20
   /// The payload of the no-op entry that this node appends when it becomes the leader.
   package var noopPayload = Bytes()
-  /// Rewrites each data entry that a follower has forwarded, before the leader appends it. The
-  /// function must accept any payload and must preserve its size.
-  package var rewriteForwarded: (@Sendable (Bytes) -> Bytes)?
   /// How long the state machine applies entries, or serves reads, before its other work gets a turn.
   /// Neither the size of the entries nor the limit on one read bounds that time.
   package var applyTimeSlice = Duration.milliseconds(20)

@@ -15,12 +15,10 @@ struct PayloadBatch: Sendable {
     self.kind = kind
   }
 
-  /// Extracts the payloads of a proposal that a follower has forwarded, and passes those of data
-  /// entries through `rewrite`.
-  init(_ batch: Batch, rewriting rewrite: ((Bytes) -> Bytes)? = nil) throws(FormatError) {
+  /// Extracts the payloads of a proposal that a follower has forwarded.
+  init(_ batch: Batch) throws(FormatError) {
     let entries = try batch.entries()
-    let rewrite = entries[0].kind == .data ? rewrite : nil
-    self.init(entries.map { rewrite?($0.payload) ?? $0.payload }, kind: entries[0].kind)
+    self.init(entries.map(\.payload), kind: entries[0].kind)
   }
 
   /// The uncompressed size of the encoded batch, in bytes.

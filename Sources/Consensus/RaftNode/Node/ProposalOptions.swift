@@ -7,6 +7,9 @@ package struct ProposalOptions: Hashable, Sendable {
   package var expectedLastIndex: LogIndex?
   package var kind: EntryKind
   package var freesSpace: Bool
+  /// Whether the entries repeat data that is in the log. Such entries may exceed
+  /// `EngineOptions.entryBytesMax`, which may have been higher when the data was accepted.
+  package var isCopy = false
 
   package init(
     fence: Term? = nil, expectedLastIndex: LogIndex? = nil, kind: EntryKind = .data,

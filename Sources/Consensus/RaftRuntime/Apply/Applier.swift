@@ -29,7 +29,6 @@ package final class Applier: @unchecked Sendable {
 
   package let kind: ReplicaKind
   let supportedVersion: Int
-  package let timestamping: (any LeaderTimestamped.Type)?
   /// See `ReplicaState.hasInitialState`.
   let hasInitialState: Bool
   /// Nil after a failure or a shutdown.
@@ -53,7 +52,7 @@ package final class Applier: @unchecked Sendable {
   var steps: UInt64 { startedIndex.load(ordering: .relaxed) }
 
   package init(_ state: any ReplicaState) {
-    (self.state, kind, timestamping) = (state, state.kind, state.timestamping)
+    (self.state, kind) = (state, state.kind)
     hasInitialState = state.hasInitialState
     supportedVersion = state.supportedVersion
   }

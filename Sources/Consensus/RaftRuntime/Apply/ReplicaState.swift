@@ -13,8 +13,6 @@ package protocol ReplicaState: AnyObject, Sendable {
   /// `Applier` changes this between batches, and before it restores a snapshot. A state with a
   /// checkpoint saves and loads it there.
   var control: ControlState { get set }
-  /// The type of the state machine, if its commands contain the leader's time.
-  var timestamping: (any LeaderTimestamped.Type)? { get }
 
   /// Whether the application supplies the initial state, which must therefore be replicated.
   var hasInitialState: Bool { get }
@@ -60,7 +58,6 @@ extension ReplicaState {
   package var supportedVersion: Int { 1 }
   package func migrate(after index: LogIndex) {}
   package func apply(_ command: RetentionCommand, at index: LogIndex) {}
-  package var timestamping: (any LeaderTimestamped.Type)? { nil }
   package func requireNoData() {}
   package func adopt(into group: UID) {}
   package func open(group: UID, incarnation: UID, snapshot: () throws -> OpenedSnapshot?)

@@ -125,7 +125,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
         options: options.node),
       snapshots: SnapshotCoordinator(applier, io: io, reporter: reporter, context: self),
       membership: MembershipCoordinator(options, host: host, proposals: proposals, context: self),
-      retention: RetentionEnforcer(host: host, proposals: proposals, context: self),
+      retention: RetentionEnforcer(
+        host: host, directory: io.directory, proposals: proposals, context: self),
       comparisons: ComparisonCoordinator(
         host: host, peers: peers, proposals: proposals, reporter: reporter, context: self),
       digester: ReplicaDigester(

@@ -81,10 +81,7 @@ final class OpenMember: @unchecked Sendable {
   }
 
   /// See `LogClock.bounds`.
-  var clockBounds: ClockBounds {
-    get { node.clock.bounds }
-    set { stepper.node.clock.bounds = newValue }
-  }
+  func setClockBounds(_ bounds: ClockBounds) { stepper.node.clock.bounds = bounds }
 
   /// See `Node.openingPayload`.
   var openingPayload: Bytes? {

@@ -26,8 +26,12 @@ struct MemberClocks {
   {
     readings = readings.filter { now < $0.value.time + Self.lifetime }
     let (clock, end) = (Int64(min(time, .max).milliseconds), now.totalMilliseconds)
-    let reading = Reading(offsets: clock - end...clock - min(max(start, 0), end), time: now)
-    return readings.updateValue(reading, forKey: node) == nil
+    var offsets = clock - end...clock - min(max(start, 0), end)
+    // Keep the precision of an earlier reading with a shorter round trip, unless the clock has moved.
+    if let known = readings[node]?.offsets, known.overlaps(offsets) {
+      offsets = offsets.clamped(to: known)
+    }
+    return readings.updateValue(Reading(offsets: offsets, time: now), forKey: node) == nil
   }
 
   mutating func forget(_ node: NodeID) { readings[node] = nil }

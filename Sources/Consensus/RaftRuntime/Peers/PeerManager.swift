@@ -2,12 +2,13 @@ import LogBuffers
 import LogFormat
 import Raft
 import RaftNode
+import Synchronization
 
 /// Manages a node's connections, validates handshakes and delivers received packets to the node.
 ///
 /// Invariants:
 /// - The node neither listens nor connects until it has read its identity from its data directory.
-/// - All mutable state is confined to the event loop.
+/// - Except for `time`, all mutable state is confined to the event loop.
 final class PeerManager: @unchecked Sendable {
   private let host: any NodeHost
   private let localAddress: PeerAddress?
@@ -23,6 +24,8 @@ final class PeerManager: @unchecked Sendable {
   private var addresses: AddressBook
   private var registry = PeerRegistry()
   private var clocks = MemberClocks()
+  /// `time` minus the monotonic time, in milliseconds.
+  private let timeOffset = Atomic<Int64>(0)
   /// Whether a peer has reported this node's removal since a leader last contacted this node.
   private(set) var isReportedRemoved = false
   /// The leader, if it has closed its connection and has sent nothing since.
@@ -50,6 +53,12 @@ final class PeerManager: @unchecked Sendable {
   private var startup: NodeStartup? { context?.stage.startup }
   private var member: OpenMember? { context?.stage.member }
   var localID: NodeID { identity.id }
+
+  /// The time that the log has reached by the last readings of the voters' clocks.
+  var time: LogTime {
+    let milliseconds = host.now.totalMilliseconds + timeOffset.load(ordering: .relaxed)
+    return LogTime(milliseconds: UInt64(clamping: milliseconds))
+  }
 
   func attach(to context: any NodeContext) { self.context = context }
 
@@ -105,9 +114,11 @@ final class PeerManager: @unchecked Sendable {
     let start = host.now.totalMilliseconds
     let time = LogTime(milliseconds: host.wallClockMilliseconds)
     clocks.record(time, of: localID, since: start, at: host.now)
-    // A node that is not a voter may be replaying a configuration in which one wrong clock decides.
     let quorum = member.node.status.configuration.configuration.quorum
-    member.clockBounds = quorum.contains(localID) ? clocks.bounds(of: quorum) : ClockBounds()
+    let bounds = clocks.bounds(of: quorum)
+    // A node that is not a voter may be replaying a configuration in which one wrong clock decides.
+    member.setClockBounds(quorum.contains(localID) ? bounds : ClockBounds())
+    timeOffset.store(max(member.node.clock.offset, bounds.lower ?? .min), ordering: .relaxed)
   }
 
   /// Returns the node's status, with the addresses and versions that the handshakes supplied.

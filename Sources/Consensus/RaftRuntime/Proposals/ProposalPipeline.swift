@@ -45,7 +45,9 @@ final class ProposalPipeline: @unchecked Sendable {
   /// Queues a proposal. Thread-safe.
   func submit(_ item: consuming ProposalQueue.Item, context: some NodeContext) {
     // Validate before batching, so that an invalid proposal does not fail the rest of its batch.
-    if let reason = Node.rejectionReason(for: item.payloads, entryBytesMax: entryBytesMax) {
+    if let reason = Node.rejectionReason(
+      for: item.payloads, isCopy: item.options.isCopy, entryBytesMax: entryBytesMax)
+    {
       return item.reply(.rejected(reason))
     }
     guard queue.add(item) else { return }

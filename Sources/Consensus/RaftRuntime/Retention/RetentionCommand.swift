@@ -2,7 +2,7 @@ package import LogBuffers
 package import LogFormat
 
 /// The value of `ControlEntry.retention`: the number of the case (u8, from 1), followed by its two
-/// values (u64 each). Times are in milliseconds.
+/// values (u64 each). The age is in milliseconds.
 package enum RetentionCommand: Hashable, Sendable {
   /// Moves the start of the retained range forward.
   ///
@@ -11,15 +11,12 @@ package enum RetentionCommand: Hashable, Sendable {
   case trim(before: LogIndex, policyIndex: LogIndex)
   /// Replaces the policy. A value of 0 means no limit.
   case policy(bytes: UInt64, age: UInt64)
-  /// Records that the entries through an index existed at a time on the leader's wall clock.
-  case timestamp(through: LogIndex, time: UInt64)
 
   package init(decoding bytes: Bytes) throws(FormatError) {
     var reader = ByteReader(bytes.span)
     switch (try reader.u8(), try reader.u64(), try reader.u64()) {
     case (1, let index, let policy): self = .trim(before: index, policyIndex: policy)
     case (2, let bytes, let age): self = .policy(bytes: bytes, age: age)
-    case (3, let index, let time): self = .timestamp(through: index, time: time)
     case (let type, _, _):
       throw FormatError(.unsupported, "unknown retention command \(type); upgrade this node")
     }
@@ -30,7 +27,6 @@ package enum RetentionCommand: Hashable, Sendable {
       switch self {
       case .trim(let index, let policy): (1, index, policy)
       case .policy(let bytes, let age): (2, bytes, age)
-      case .timestamp(let index, let time): (3, index, time)
       }
     var writer = ByteWriter(capacity: 17)
     writer.u8(type)

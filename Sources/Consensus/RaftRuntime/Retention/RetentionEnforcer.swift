@@ -1,4 +1,6 @@
 import LogFormat
+import LogIO
+import LogRecovery
 import Raft
 import RaftNode
 
@@ -11,20 +13,28 @@ final class RetentionEnforcer: @unchecked Sendable {
 
   private var state = RetentionState()
   private var isScheduled = false
-  /// Nothing is proposed until this entry has been applied. It is `max` during a proposal.
+  /// Nothing is proposed until this entry has been applied. It is `max` during a check.
   private var awaitedIndex: LogIndex = 0
+  /// The monotonic time of the next search for old entries.
+  private var nextSearch = Duration.zero
   private let host: any NodeHost
+  private let directory: any StorageDirectory
   private let proposals: ProposalPipeline
   private let context: any NodeContext
 
-  init(host: any NodeHost, proposals: ProposalPipeline, context: any NodeContext) {
+  init(
+    host: any NodeHost, directory: any StorageDirectory, proposals: ProposalPipeline,
+    context: any NodeContext
+  ) {
     self.host = host
+    self.directory = directory
     self.proposals = proposals
     self.context = context
   }
 
   /// Records the state after a batch. A new leader always applies a batch, which starts the timer.
   func update(_ state: RetentionState) {
+    if state.policyIndex != self.state.policyIndex { nextSearch = .zero }
     self.state = state
     scheduleCheck()
   }
@@ -35,18 +45,33 @@ final class RetentionEnforcer: @unchecked Sendable {
     host.execute(at: host.now + Self.interval) { [self] in
       isScheduled = false
       guard let member = context.stage.member, member.node.roleKind == .leader else { return }
-      if member.node.applied >= awaitedIndex { proposeDueCommands(member) }
+      if member.node.applied >= awaitedIndex { check(member) }
       scheduleCheck()
     }
   }
 
-  private func proposeDueCommands(_ member: OpenMember) {
+  private func check(_ member: OpenMember) {
     let segments = member.node.storage.segments.filter(\.isSealed).map { ($0.firstIndex, $0.bytes) }
-    let commands = state.dueCommands(at: host.wallClockMilliseconds, segments: segments)
-    guard !commands.isEmpty else { return }
+    let (state, term) = (state, member.node.term)
     awaitedIndex = .max
-    let item = ProposalQueue.Item(commands.map(ControlEntry.retention), fence: member.node.term) {
-      [self] outcome in
+    guard let age = state.policy.age, host.now >= nextSearch else {
+      return propose(state.dueTrim(firstRecent: 0, segments: segments), in: term)
+    }
+    // Each search reads from the disk, and under load each one ends in a trim.
+    nextSearch = host.now + min(age / 64, .seconds(60))
+    let (seek, now) = (member.node.timeSeek, member.node.clock.time(at: host.now))
+    host.execute(on: .reader) { [self] in
+      // An entry from the future has a wrong time. It expires with the next entry.
+      let index = seek.startIndex(for: now - age, passingOverTimesAfter: now, in: directory)
+      host.execute { [self] in
+        propose(state.dueTrim(firstRecent: index, segments: segments), in: term)
+      }
+    }
+  }
+
+  private func propose(_ trim: RetentionCommand?, in term: Term) {
+    guard let trim else { return awaitedIndex = 0 }
+    let item = ProposalQueue.Item([ControlEntry.retention(trim)], fence: term) { [self] outcome in
       host.execute { [self] in awaitedIndex = (try? outcome.result.get().index) ?? 0 }
     }
     proposals.submit(item, context: context)

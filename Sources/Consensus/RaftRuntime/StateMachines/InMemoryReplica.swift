@@ -27,9 +27,6 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
 
   package var kind: ReplicaKind { .inMemory }
   package var hasInitialState: Bool { !(Machine.self is any InitiallyEmpty.Type) }
-  package var timestamping: (any LeaderTimestamped.Type)? {
-    Machine.self as? any LeaderTimestamped.Type
-  }
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {
     var context = CommandContext(

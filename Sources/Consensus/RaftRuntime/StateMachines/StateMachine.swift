@@ -62,7 +62,7 @@ extension StateMachineProtocol {
 ///
 /// A state machine must be deterministic. The effect of a command may depend only on the command
 /// and the current state, and not on a clock, random numbers or the iteration order of a
-/// dictionary. Put timestamps and random values in the command instead.
+/// dictionary. Use `CommandContext.time`, and put random values in the command.
 ///
 /// After a restart, the node rebuilds the state from its snapshot and log. A state machine that
 /// is `Codable` and `Sendable` gets JSON snapshots by default. For state on disk, see
@@ -180,11 +180,3 @@ extension RelocatingStateMachine {
 
 /// A state machine that starts empty on every node, so that its initial state is not replicated.
 package protocol InitiallyEmpty {}
-
-/// A state machine whose commands contain the time of the leader's wall clock.
-package protocol LeaderTimestamped: SendableMetatype {
-  /// Returns `payload` with the given time, in milliseconds since the Unix epoch. The leader calls
-  /// this method for entries that followers forward. It must accept any payload, and must preserve
-  /// its size.
-  static func replacingTime(in payload: Bytes, with time: UInt64) -> Bytes
-}

@@ -106,9 +106,6 @@ extension Keyspace {
   /// The most keys that one entry removes, trims or sweeps, which bounds its duration.
   /// Each chunk of records that it removes counts as another key, and so do 128 bytes of a key.
   private static let expirationsPerEntryMax = 2048
-  /// How far the time of an entry may be before `clock` without setting it back, in milliseconds.
-  /// Entries are not stamped in exactly the order in which they are appended.
-  private static let clockTolerance: Int64 = 1000
 
   /// The time from which an entry would remove a key or trim a stream, or `nil` if there is none.
   package var nextDeadline: Int64? {
@@ -125,14 +122,11 @@ extension Keyspace {
   /// Sets the clock to the time of an entry, and removes some of the data that has expired. Expired
   /// keys that remain are invisible.
   mutating func advanceClock(to time: Int64) {
-    if time < clock - Self.clockTolerance {
-      // A leader with a slower clock must not bring expired keys back.
-      if let first = keyDeadlines.first?.time, first <= clock {
-        startSweep(after: (clock, version))
-      }
-      clock = time
+    // A step back must not bring expired keys back.
+    if time < clock, let first = keyDeadlines.first?.time, first <= clock {
+      startSweep(after: (clock, version))
     }
-    (clock, expirationBudget) = (max(clock, time), Self.expirationsPerEntryMax)
+    (clock, expirationBudget) = (time, Self.expirationsPerEntryMax)
     while expirationBudget > 0, let (time, key) = keyDeadlines.first, time <= clock {
       expireData(of: key)
     }

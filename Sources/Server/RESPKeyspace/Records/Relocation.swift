@@ -13,9 +13,7 @@ package import LogFormat
 ///          5     8  the applied index at which the records were selected
 ///         13        for each stream: key, record count (u16), then the ID and body of each record
 ///
-/// A key or a body is a u32 length followed by the bytes. The IDs of a stream ascend. The
-/// payload for one record is no larger than any transaction that can have appended it, so every
-/// record fits in an entry.
+/// A key or a body is a u32 length followed by the bytes. The IDs of a stream ascend.
 ///
 /// A record is moved only if it is still live and is stored at or before the index in the entry. A
 /// record that was stored later is either a newer copy, or another record with the same ID.

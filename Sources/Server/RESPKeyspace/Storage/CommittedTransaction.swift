@@ -14,8 +14,6 @@ package struct CommittedTransaction: Sendable {
     case exec(count: Int, ExecOptions)
   }
 
-  /// The timestamp in milliseconds since the Unix epoch. It is the keyspace's only source of time.
-  package let time: UInt64
   fileprivate let payloadBytes: Int
   fileprivate var steps: Deque<Step> = []
 
@@ -30,7 +28,7 @@ package struct CommittedTransaction: Sendable {
     guard version == Transaction.version else {
       throw FormatError(.unsupported, "unsupported transaction version \(version)")
     }
-    (time, payloadBytes) = (try reader.u64(), bytes.byteCount)
+    payloadBytes = bytes.byteCount
     for _ in 0..<(try reader.u32()) {
       let exec = try reader.execHeader()
       if let exec {
@@ -76,12 +74,12 @@ extension Keyspace {
 
   /// Returns whether a transaction is worth the last free space of a disk. It is if a snapshot can
   /// reclaim that space, or if it releases the start of the log or deletes at least 256 KiB.
-  package func justifiesScarceSpace(_ payload: Bytes) -> Bool {
+  package func justifiesScarceSpace(_ payload: Bytes, at time: LogTime) -> Bool {
     guard logUsage.firstIndex != nil,
       let transaction = try? CommittedTransaction(decoding: payload.span)
     else { return true }
     var copy = self
-    _ = copy.apply(transaction, at: appliedIndex + 1, isAwaited: false)
+    _ = copy.apply(transaction, at: appliedIndex + 1, time: time, isAwaited: false)
     let freed = usedBytes - copy.usedBytes + logUsage.liveBytes - copy.logUsage.liveBytes
     return copy.logUsage.firstIndex != logUsage.firstIndex || freed >= 256 << 10
   }
@@ -91,16 +89,19 @@ extension Keyspace {
   /// - Parameters:
   ///   - transaction: The transaction to apply.
   ///   - index: The index of its entry.
+  ///   - time: The time of its entry, which is the keyspace's only source of time.
   ///   - isAwaited: Whether a client on this node waits for the replies. If not, reads are skipped.
   /// - Returns: One reply per request, or an empty array if `isAwaited` is `false`.
   package mutating func apply(
-    _ transaction: consuming CommittedTransaction, at index: LogIndex, isAwaited: Bool = true
+    _ transaction: consuming CommittedTransaction, at index: LogIndex, time: LogTime,
+    isAwaited: Bool = true
   ) -> [PendingReply] {
     appliedIndex = index
     defer { entryWork = (0, 0) }
-    advanceClock(to: Int64(clamping: transaction.time))
+    advanceClock(to: Int64(clamping: time.milliseconds))
     let payloadBytes = transaction.payloadBytes
-    var run = TransactionRun(consume transaction, isAwaited: isAwaited, budget: replyBytesMax)
+    var run = TransactionRun(
+      consume transaction, time: time.milliseconds, isAwaited: isAwaited, budget: replyBytesMax)
     var replies: [PendingReply] = []
     while let reply = run.applyNextRequest(to: &self) { if isAwaited { replies.append(reply) } }
     logUsage.didApplyEntry(bytes: payloadBytes)
@@ -124,8 +125,8 @@ private struct TransactionRun {
   /// The budget of an `EXEC` in a session. It is a constant, because every replica caches the reply.
   private static let sessionBudget = 4 << 20
 
-  init(_ transaction: consuming CommittedTransaction, isAwaited: Bool, budget: Int) {
-    (time, self.isAwaited) = (transaction.time, isAwaited)
+  init(_ transaction: consuming CommittedTransaction, time: UInt64, isAwaited: Bool, budget: Int) {
+    (self.time, self.isAwaited) = (time, isAwaited)
     self.budget = ReadBudget(bytes: budget, steps: ReadBudget.entrySteps)
     steps = exchange(&transaction.steps, with: [])
     guard isAwaited else { return }

@@ -75,10 +75,9 @@ extension Request {
 ///
 ///     offset  size  field
 ///          0     4  magic "\nKV:"
-///          4     1  version: 4
-///          5     8  timestamp
-///         13     4  request count
-///         17        requests
+///          4     1  version: 5
+///          5     4  request count
+///          9        requests
 ///
 /// A request starts with its kind (u8):
 ///
@@ -95,26 +94,21 @@ extension Request {
 /// (see `CommittedTransaction`). A new command or option needs a new version of the state machine;
 /// see `KeyspaceMachine.supportedVersion`.
 package struct Transaction: Hashable, Sendable {
-  /// The time in milliseconds since the Unix epoch. The leader replaces a follower's time.
-  package var time: UInt64
   package var requests: [Request]
 
   static let magic = Bytes("\nKV:")
-  private static let requestCountOffset = 13
-  private static let headerBytes = 17
-  static let version: UInt8 = 4
+  private static let requestCountOffset = 5
+  private static let headerBytes = 9
+  static let version: UInt8 = 5
 
-  package init(time: UInt64, requests: [Request]) {
-    self.time = time
-    self.requests = requests
-  }
+  package init(requests: [Request]) { self.requests = requests }
 
   /// Decodes an entry payload, keeping the arguments as the client sent them. Returns `nil` if the
   /// payload is not a transaction.
   ///
   /// - Throws: `FormatError` if `CommittedTransaction` rejects the payload.
   package init?(decoding payload: Bytes) throws(FormatError) {
-    guard let validated = try CommittedTransaction(decoding: payload.span) else { return nil }
+    guard try CommittedTransaction(decoding: payload.span) != nil else { return nil }
     var reader = ByteReader(payload.span)
     try reader.skip(Self.requestCountOffset)
     var requests: [Request] = []
@@ -127,14 +121,13 @@ package struct Transaction: Hashable, Sendable {
       }
       requests.append(exec.map { .exec(commands, $0.options) } ?? .command(commands[0]))
     }
-    self.init(time: validated.time, requests: requests)
+    self.init(requests: requests)
   }
 
   package var encoded: Bytes {
     var writer = ByteWriter(capacity: Self.headerBytes + requests.reduce(0) { $0 + $1.encodedSize })
     writer.bytes(Self.magic.span)
     writer.u8(Self.version)
-    writer.u64(time)
     writer.list(requests) { writer, request in
       switch request {
       case .command(let arguments):

@@ -123,7 +123,7 @@ final class LogCleaner: @unchecked Sendable {
     guard let node, let space = node.runtime.logSpace,
       bytes + Self.entryOverheadBytes <= space.relocationBytesMax
     else { return checkLater() }
-    node.perform(payload: payload, fence: term, freesSpace: true) { [self] result in
+    node.perform(payload: payload, fence: term, freesSpace: true, isCopy: true) { [self] result in
       host.execute { [self] in
         switch result {
         case .success(let output):

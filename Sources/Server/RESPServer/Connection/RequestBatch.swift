@@ -100,7 +100,5 @@ struct RequestBatch {
   }
 
   /// Encodes the batch as the payload of a log entry.
-  ///
-  /// - Parameter time: The current time in milliseconds since the Unix epoch.
-  func encodeEntry(at time: UInt64) -> Bytes { Transaction(time: time, requests: requests).encoded }
+  func encodeEntry() -> Bytes { Transaction(requests: requests).encoded }
 }

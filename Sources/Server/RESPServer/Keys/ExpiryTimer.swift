@@ -1,12 +1,13 @@
 import LogBuffers
+import LogFormat
 import RESPKeyspace
 import RaftLog
 import RaftNode
 
 /// Proposes an empty transaction when a key or a record is due to expire, while this node leads.
 ///
-/// Data expires only when an entry with a later time is applied, and only leaders choose those
-/// times. A busy cluster needs no additional entries. Use this class only on the event loop.
+/// Data expires only when an entry with a later time is applied. A busy cluster needs no
+/// additional entries. Use this class only on the event loop.
 final class ExpiryTimer: @unchecked Sendable {
   // The node owns `usage`, which owns this timer.
   private weak var node: ReplicatedStateMachine<KeyspaceMachine>?
@@ -22,7 +23,7 @@ final class ExpiryTimer: @unchecked Sendable {
   private static let fullDiskInterval = Duration.seconds(1)
   /// The delay after a failed proposal, and between a follower's checks whether it leads.
   private static let retryInterval = Duration.milliseconds(100)
-  /// The longest wait, because the wall clock can be set at any time.
+  /// The longest wait, because the log's time can jump.
   private static let waitMax: Int64 = 1000
 
   init(
@@ -35,14 +36,13 @@ final class ExpiryTimer: @unchecked Sendable {
     guard let node, node.outcome == nil, !isProposing, let deadline = usage?.nextDeadline else {
       return
     }
-    let now = host.wallClockMilliseconds
-    let remaining = deadline - Int64(clamping: now)
+    let remaining = deadline - Int64(clamping: node.runtime.time.milliseconds)
     guard remaining <= 0 else { return check(after: .milliseconds(min(remaining, Self.waitMax))) }
     guard let term = node.runtime.leaderTerm else {
       return check(after: Self.retryInterval)
     }
     isProposing = true
-    let payload = Transaction(time: now, requests: []).encoded
+    let payload = Transaction(requests: []).encoded
     let isFull = node.runtime.logSpace?.pressure == .full
     node.performWithoutGrowth(payload, fence: term) { [self] result in
       let hasFailed = (try? result.get()) == nil

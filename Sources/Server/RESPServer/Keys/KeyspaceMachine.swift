@@ -59,7 +59,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     if !blockedReaders.isEmpty { keyspace.changedStreams = StreamChanges() }
     if let transaction = try CommittedTransaction(decoding: payload.span) {
       output.replies = keyspace.apply(
-        consume transaction, at: context.index, isAwaited: context.needsOutput)
+        consume transaction, at: context.index, time: context.time, isAwaited: context.needsOutput)
     } else if let relocation = try CommittedRelocation(decoding: payload.span) {
       keyspace.apply(relocation, at: context.index)
     } else if let reset = try SessionReset(decoding: payload) {

@@ -135,12 +135,10 @@ final class ClientOperation: @unchecked Sendable {
       guard let wait = spaceWait, wait.proposesDeletions, let deletions = wait.deletions else {
         return service.log.perform(payload: entry) { [self] in handleWriteResult($0) }
       }
-      let now = service.host.wallClockMilliseconds
-      let payload = Transaction.replacingTime(in: deletions.payload, with: now)
       wait.isExempt =
         deletions.hasDeletion && service.admission.exemptDeletionCount < Self.exemptDeletionsMax
         && !service.log.runtime.hasDeletionMargin
-      service.log.performWithoutGrowth(payload, exempt: wait.isExempt) { [self] in
+      service.log.performWithoutGrowth(deletions.payload, exempt: wait.isExempt) { [self] in
         handleWriteResult($0)
       }
     case .poll(let request, _, _) where request.batch.isWrite:
@@ -186,7 +184,7 @@ final class ClientOperation: @unchecked Sendable {
         client.postpone(rest)
         admitted = RequestBatch(batch.requests[..<count])
       }
-      work = .write(admitted.encodeEntry(at: service.host.wallClockMilliseconds), count: count)
+      work = .write(admitted.encodeEntry(), count: count)
       isSlowWrite = admitted.isSlow
       if isSlowWrite { return service.admission.beginSlowWrite(retry) }
       // Parsing and encoding a large request take a turn, and so does copying it to the log.
@@ -244,7 +242,7 @@ final class ClientOperation: @unchecked Sendable {
 
   /// Executes a read, either on the state machine lane or, without its `readers`, on a copy.
   private func executeRead(on keyspace: consuming Keyspace, _ readers: BlockedReaders?) {
-    keyspace.localTime = service.host.wallClockMilliseconds
+    keyspace.localTime = service.log.runtime.time.milliseconds
     let steps = readers == nil ? nil : service.options.inlineStepsMax
     switch work {
     case .read(let batch):
@@ -428,11 +426,6 @@ final class ClientOperation: @unchecked Sendable {
 
   private func retry() {
     guard client.isWaiting(for: ticket) else { return releaseAdmission() }
-    // If this node has become the leader, the time of the first attempt would shorten TTLs.
-    if case .write(let entry, let count) = work {
-      let now = service.host.wallClockMilliseconds
-      work = .write(Transaction.replacingTime(in: entry, with: now), count: count)
-    }
     start()
   }
 }

@@ -48,7 +48,8 @@ extension ReplicatedStateMachine<KeyspaceMachine> {
       return perform(payload: payload, fence: fence, freesSpace: true, reply)
     }
     readImmediately { [self] result in
-      guard (try? result.get().keyspace.justifiesScarceSpace(payload)) == false else {
+      guard (try? result.get().keyspace.justifiesScarceSpace(payload, at: runtime.time)) == false
+      else {
         return perform(payload: payload, fence: fence, freesSpace: true, reply)
       }
       reply(.failure(.onlyLargeDeletions))

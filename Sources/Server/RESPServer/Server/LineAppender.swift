@@ -19,13 +19,12 @@ package struct LineAppender: Sendable {
   package static let lineBytesMax = (4 << 20) - 1024
 
   private let node: ReplicatedStateMachine<KeyspaceMachine>
-  private let host: any NodeHost
   private let usage: KeyspaceUsage
 
   package init(
-    _ node: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost, usage: KeyspaceUsage
+    _ node: ReplicatedStateMachine<KeyspaceMachine>, usage: KeyspaceUsage
   ) {
-    (self.node, self.host, self.usage) = (node, host, usage)
+    (self.node, self.usage) = (node, usage)
   }
 
   /// Proposes as many of the first `lines` as fit into one entry, and returns their outcomes.
@@ -43,7 +42,7 @@ package struct LineAppender: Sendable {
     if let limit = node.stateBytesMax, usage.bytes > min(limit, usage.bytesMax) {
       return Array(repeating: .rejected(message: CommandError.outOfMemory.message), count: count)
     }
-    let entry = batch.encodeEntry(at: host.wallClockMilliseconds)
+    let entry = batch.encodeEntry()
     let result = await withCheckedContinuation { continuation in
       node.perform(payload: entry) { continuation.resume(returning: $0) }
     }

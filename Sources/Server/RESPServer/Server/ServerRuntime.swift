@@ -19,6 +19,7 @@ protocol ServerRuntime: Sendable {
   var currentReadiness: Readiness? { get }
 
   // For expiry, log cleaning and writes to a full disk.
+  var time: LogTime { get }
   var leaderTerm: Term? { get }
   var logSpace: LogSpace? { get }
   var hasDeletionMargin: Bool { get }

@@ -31,40 +31,57 @@ package struct TimeSeek: Sendable {
   }
 
   /// Returns an index from the start of the log through the index after its end.
-  package func startIndex(for time: LogTime, in directory: any StorageDirectory) -> LogIndex {
-    var next = firstIndex
-    for segment in segments where segment.lastIndex >= next {
-      if segment.times.latest >= time {
-        try? skipBatches(before: time, of: segment, from: &next, in: directory)
-        if next <= segment.lastIndex { break }
+  ///
+  /// - Parameters:
+  ///   - time: The time to find.
+  ///   - limit: A batch after this time counts as earlier than `time` if a following batch is.
+  ///   - directory: The directory of the segments.
+  package func startIndex(
+    for time: LogTime, passingOverTimesAfter limit: LogTime = .max,
+    in directory: any StorageDirectory
+  ) -> LogIndex {
+    var start = firstIndex
+    for segment in segments where segment.lastIndex >= start {
+      if segment.times.latest < time {
+        start = segment.lastIndex + 1
+      } else if (try? skipBatches(of: segment, time, limit, &start, directory)) != true {
+        break
       }
-      next = segment.lastIndex + 1
     }
-    return next
+    return start
   }
 
-  /// Advances `next` past the batches that end before `time`. Reads only batch headers.
+  /// Advances `start` past the batches that end before `time`. Reads only batch headers.
+  ///
+  /// - Returns: Whether the search continues in the next segment.
   private func skipBatches(
-    before time: LogTime, of segment: Segment, from next: inout LogIndex,
-    in directory: any StorageDirectory
-  ) throws {
+    of segment: Segment, _ time: LogTime, _ limit: LogTime, _ start: inout LogIndex,
+    _ directory: any StorageDirectory
+  ) throws -> Bool {
     let header = segment.record.header(group: group)
     let file = try directory.open(segment.record.fileName, .read)
     let all =
       try segment.batches ?? SegmentIndex.load(segment.record, header: header, from: file).batches
     var reader = try FrameReader(file, header: header, windowBytes: Layout.page)
+    var next = max(start, segment.record.firstIndex)
     var batches = all[all.partitioningIndex { [next] in $0.lastIndex >= next }...]
+    // A truncation that ended the segment is not in its batch index.
+    batches = batches[..<batches.partitioningIndex { $0.firstIndex > segment.lastIndex }]
+    var isRestAfterLimit = false
     while let first = batches.first {
-      let probe =
-        segment.times.isOrdered ? batches.startIndex + batches.count / 2 : batches.startIndex
+      let isOrdered = segment.times.isOrdered
+      let probe = isOrdered ? batches.startIndex + batches.count / 2 : batches.startIndex
       // The entries in a gap are unreadable. Only a later batch can show that they are earlier.
-      guard segment.times.isOrdered || first.firstIndex <= next else { return }
-      if try reader.batchHeader(at: batches[probe]).lastTime < time {
-        next = batches[probe].lastIndex + 1
+      guard isOrdered || first.firstIndex <= next else { return false }
+      let last = try reader.batchHeader(at: batches[probe]).lastTime
+      if last < time || (last > limit && !isOrdered) {
+        next = min(batches[probe].lastIndex, segment.lastIndex) + 1
         batches = batches[(probe + 1)...]
+        if last < time { start = next }
       } else {
-        batches = batches[..<probe]
+        (batches, isRestAfterLimit) = (batches[..<probe], last > limit)
       }
     }
+    return isRestAfterLimit || next > segment.lastIndex
   }
 }

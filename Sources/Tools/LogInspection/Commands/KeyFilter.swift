@@ -18,10 +18,10 @@ struct KeyFilter: ParsableArguments {
   func apply(to payload: DecodedPayload) -> DecodedPayload? {
     guard isActive else { return payload }
     switch payload {
-    case .requests(let requests, let time):
+    case .requests(let requests):
       let globs = patterns.map { Array($0.utf8) }
       let matching = requests.filter { globs.contains(where: $0.matches) }
-      return matching.isEmpty ? nil : .requests(matching, timeMilliseconds: time)
+      return matching.isEmpty ? nil : .requests(matching)
     case .undecodable: return payload
     case .configuration, .relocation, .sessionReset, .opaque: return nil
     }

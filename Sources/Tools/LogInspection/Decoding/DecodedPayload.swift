@@ -8,7 +8,7 @@ import RaftNode
 
 /// The contents of an entry, as `dump` and `follow` print them.
 enum DecodedPayload {
-  case requests([DecodedRequest], timeMilliseconds: UInt64)
+  case requests([DecodedRequest])
   /// Stream records that the log cleaner has copied.
   case relocation(CommittedRelocation)
   /// The end of all client sessions after a restore.
@@ -26,8 +26,7 @@ enum DecodedPayload {
     }
     do {
       if kind == .data, let transaction = try Transaction(decoding: payload) {
-        let requests = try transaction.requests.map(DecodedRequest.init)
-        self = .requests(requests, timeMilliseconds: transaction.time)
+        self = .requests(try transaction.requests.map(DecodedRequest.init))
       } else if kind == .data, let relocation = try CommittedRelocation(decoding: payload.span) {
         self = .relocation(relocation)
       } else if kind == .data, try SessionReset(decoding: payload) != nil {
@@ -45,10 +44,9 @@ enum DecodedPayload {
   func text(argumentBytesMax: Int = .max) -> String? {
     func indented(_ lines: [String]) -> String { lines.map { "\n    \($0)" }.joined() }
     switch self {
-    case .requests(let requests, let time):
+    case .requests(let requests):
       let lines = requests.flatMap { $0.lines(argumentBytesMax: argumentBytesMax) }
-      return ", received \(LogTime(milliseconds: time))"
-        + indented(requests.isEmpty ? ["advances the clock for expiry"] : lines)
+      return indented(requests.isEmpty ? ["advances the clock for expiry"] : lines)
     case .relocation(let relocation):
       return indented(
         relocation.streams.filter { !$0.moves.isEmpty }.map { key, moves in
@@ -64,8 +62,7 @@ enum DecodedPayload {
 
   func write(to json: inout JSONWriter) {
     switch self {
-    case .requests(let requests, let time):
-      json.field("timeMilliseconds", time)
+    case .requests(let requests):
       json.objects("requests", requests) { $1.write(to: &$0) }
     case .relocation(let relocation):
       json.objects("relocations", relocation.streams) { json, stream in

@@ -79,9 +79,7 @@ struct RestoreCommand: RaftlogCommand {
     if isServer { restore.finalCommand = SessionReset(time: Archive.now).encoded }
     if let toIndex { restore.index = toIndex }
     if let time = toTime?.milliseconds {
-      let timestamp = { (entry: Entry) in
-        entry.kind == .data ? Transaction.time(of: entry.payload) : nil
-      }
+      let timestamp = { (entry: Entry) in entry.kind == .data ? entry.time.milliseconds : nil }
       restore.index = try archive.index(
         at: time, in: catalog, timestamp: isServer ? timestamp : nil)
     }

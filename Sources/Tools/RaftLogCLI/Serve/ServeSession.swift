@@ -81,7 +81,7 @@ struct ServeSession: Sendable {
     self.node = node
     self.host = host
     self.input = input
-    appender = proposesInput ? LineAppender(node, on: host, usage: usage) : nil
+    appender = proposesInput ? LineAppender(node, usage: usage) : nil
   }
 
   /// Runs until a termination signal arrives or the node stops.

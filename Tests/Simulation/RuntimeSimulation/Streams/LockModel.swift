@@ -57,7 +57,7 @@ final class LockModel {
     leases[token].ended = oracle.tick()
     guard !lease.isReleaseRequested else { return }
     oracle.count(.expiry)
-    let early = lease.deadlineMilliseconds - clocks.elapsed - clocks.leaderSpread
+    let early = lease.deadlineMilliseconds - clocks.elapsed - clocks.spread
     if early > 0 { fail("token \(token) has expired at least \(early) ms early") }
   }
 }

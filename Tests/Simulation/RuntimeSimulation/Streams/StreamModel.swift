@@ -96,7 +96,7 @@ final class StreamModel {
   /// Returns whether a request so far may have removed a record.
   func mayBeRemoved(_ id: StreamID) -> Bool {
     if id < limits.firstID || limits.deleted.contains(id) { return true }
-    if clocks.latestLeaderTime - Int(id.milliseconds) >= limits.ageMilliseconds { return true }
+    if clocks.latestTime - Int(id.milliseconds) >= limits.ageMilliseconds { return true }
     let later = ids.reversed().prefix { $0 > id }.map { records[$0]!.number } + unresolved
     let own = records[id].map { bytes(of: $0.number) } ?? 0
     return later.count >= limits.length || later.reduce(own) { $0 + bytes(of: $1) } > limits.bytes

@@ -1,8 +1,11 @@
 import LogFormat
 import RaftLogTesting
 
-/// The errors of the nodes' wall clocks. Only the clocks of leaders may affect expiry.
+/// Small errors of any number of wall clocks. `TimeOracle` adds large ones, which must have no effect.
 final class WallClocks {
+  /// The precision with which a node reads the clock of another, in milliseconds.
+  private static let error = 2
+
   private let oracle: RuntimeOracle
   private var random: SplitMix64
   private let choices: [Int]
@@ -21,11 +24,13 @@ final class WallClocks {
   /// The simulated time in milliseconds.
   var elapsed: Int { Int(oracle.world.now / 1_000_000) }
 
-  /// The largest difference between the clocks of all leaders so far, in milliseconds.
-  var leaderSpread: Int { oracle.leaderClockErrors.count - 1 }
+  /// How much further than the simulated time the log's time can advance, in milliseconds.
+  var spread: Int {
+    oracle.hasSlowMinority ? elapsed : oracle.clockErrorRange.count - 1 + Self.error
+  }
 
-  /// The latest time that the clock of any leader so far shows, in milliseconds since 1970.
-  var latestLeaderTime: Int {
-    SimulatedHost.wallClockStart + elapsed + oracle.leaderClockErrors.upperBound
+  /// The latest time that an entry can have, in milliseconds since 1970.
+  var latestTime: Int {
+    SimulatedHost.wallClockStart + elapsed + oracle.clockErrorRange.upperBound + Self.error
   }
 }
