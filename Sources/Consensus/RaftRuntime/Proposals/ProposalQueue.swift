@@ -75,7 +75,7 @@ package final class ProposalQueue: Sendable {
     fileprivate mutating func addIfFits(_ item: inout Item?) {
       guard let new = item.take() else { return }
       if new.options.fence == options.fence, new.options.kind.rawValue == options.kind.rawValue,
-        new.options.freesSpace == options.freesSpace,
+        new.options.freesSpace == options.freesSpace, new.options.isCopy == options.isCopy,
         new.options.expectedLastIndex == nil, options.expectedLastIndex == nil,
         bytes + new.bytes <= ProposalQueue.batchBytesMax,
         payloads.count + new.payloads.count <= Layout.batchEntriesMax

@@ -99,6 +99,12 @@ struct ConsumerGroup: Sendable {
     consumers.modify(delivery.consumer) { $0.pending.updateValue((), forKey: id) }
   }
 
+  /// Records another delivery of a pending record to the same consumer.
+  mutating func deliverAgain(_ id: StreamID, at time: Int64) {
+    hasChanged = true
+    pending.modify(id) { ($0.time, $0.count) = (time, $0.count &+ 1) }
+  }
+
   /// Removes a pending record. Returns `false` if it was not pending.
   @discardableResult
   mutating func acknowledge(_ id: StreamID) -> Bool {

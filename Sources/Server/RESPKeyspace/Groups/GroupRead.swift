@@ -117,7 +117,7 @@ extension ConsumerGroup {
     }
     // Change the group only after the scan, whose iterator would force a copy of its pages.
     for (id, location) in elements where location != nil {
-      deliver(id, Delivery(consumer: name, time: now, count: pending[id]!.count &+ 1))
+      deliverAgain(id, at: now)
     }
     return elements
   }

@@ -11,6 +11,8 @@ package struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable 
 
   /// Invariant: no page is empty.
   private var pages = Deque<[Element]>()
+  /// The last key of each page but the last. Searching these avoids retaining the pages.
+  private var bounds = Deque<Key>()
   package private(set) var count = 0
 
   private static var pageCountMax: Int { 128 }
@@ -25,10 +27,10 @@ package struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable 
   /// page.
   private func position(of key: Key) -> (position: Position, isMatch: Bool) {
     guard let last = pages.last else { return ((0, 0), false) }
-    // Search by position, because passing an element to a closure copies its value.
     if last[last.count - 1].key < key { return ((pages.count - 1, last.count), false) }
-    let page = pages.lowerBound { $0[$0.count - 1].key < key }
+    let page = bounds.lowerBound { $0 < key }
     let elements = pages[page]
+    // Search by position, because passing an element to a closure copies its value.
     let offset = elements.indices.lowerBound { elements[$0].key < key }
     return ((page, offset), !(key < elements[offset].key))
   }
@@ -46,6 +48,7 @@ package struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable 
     count += 1
     // Ascending insertions start a new page instead of splitting one, which keeps the pages full.
     if pages.isEmpty || offset == Self.pageCountMax {
+      if let last { bounds.append(last.key) }
       pages.append([(key, value)])
       return nil
     }
@@ -54,6 +57,7 @@ package struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable 
       let full = pages[page]
       pages[page] = Array(full[..<(full.count / 2)])
       pages.insert(Array(full[(full.count / 2)...]), at: page + 1)
+      bounds.insert(full[full.count / 2 - 1].key, at: page)
     }
     return nil
   }
@@ -76,7 +80,11 @@ package struct SortedMap<Key: Comparable & Sendable, Value: Sendable>: Sendable 
     let removed = pages[page].remove(at: offset).value
     if pages[page].isEmpty {
       pages.remove(at: page)
-    } else if pages[page].count * 4 < pages[page].capacity {
+      if !bounds.isEmpty { bounds.remove(at: min(page, bounds.count - 1)) }
+      return removed
+    }
+    if page < bounds.count { bounds[page] = pages[page].last!.key }
+    if pages[page].count * 4 < pages[page].capacity {
       pages[page] = pages[page].withoutSpareCapacity
     }
     return removed
