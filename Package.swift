@@ -101,7 +101,7 @@ let package = Package(
     module("Sources/Storage/LogBuffers", "CLogCRC32C"),
     module("Sources/Storage/LogFormat", "CLogLZ4", "LogBuffers"),
     module("Sources/Storage/LogIO", "CLogPOSIX", "LogBuffers", system),
-    module("Sources/Storage/LogRecovery", "LogBuffers", "LogFormat", "LogIO"),
+    module("Sources/Storage/LogRecovery", "LogBuffers", "LogFormat", "LogIO", system),
     module(
       "Sources/Storage/LogStorage", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
       collections("DequeModule"), logging, lifecycle, system),
@@ -204,9 +204,10 @@ let package = Package(
       "RaftClusterTools", "RaftLog", "RaftNode", "RaftRuntime", "RaftTransport", "TestSupport",
       inMemoryLogging, logging, nio("NIOCore"), nio("NIOEmbedded"), nio("NIOPosix"), lifecycle),
     tests(
-      "RaftLogTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogStorage",
+      "RaftLogTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
       "RaftClusterTools", "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO", "TestSupport",
-      metrics, inMemoryTracing, logging, nio("NIOCore"), nio("NIOPosix"), lifecycle, tracing),
+      metrics, inMemoryTracing, logging, nio("NIOCore"), nio("NIOPosix"), lifecycle, tracing,
+      exclude: ["Golden"]),
     tests("RESPCodecTests", "LogBuffers", "RESPCodec"),
     tests(
       "RESPKeyspaceTests", "LogBuffers", "LogFormat", "RESPCodec", "RESPKeyspace", "TestSupport"),

@@ -65,6 +65,7 @@ struct LogProgram {
 
   private static func options(_ byte: UInt8) -> EngineOptions {
     var options = EngineOptions.tiny
+    if byte & 3 == 1 || byte & 3 == 2 { options.paddingBytesMax = 0 }
     options.compression =
       switch byte & 3 {
       case 0, 1: .none

@@ -79,6 +79,7 @@ private struct SampleSet: Sendable {
     options.compression = .lz4
     options.syncMode = .never
     options.reserveBytes = 4096
+    options.paddingBytesMax = 0
     options.segmentBytes = 2 * EngineOptions.segmentBytesMin
     let compressed = SampleRecorder("compressed", options: options, seed: 2)
     compressed.runUnsyncedWorkload()

@@ -41,8 +41,9 @@ struct BackupSource {
     snapshot = selector.newest
     let start = LogPosition(term: view.state.previousTerm, index: view.state.previousIndex)
     let base = snapshot?.header.position ?? LogPosition()
-    guard base.index >= start.index || !isCluster && snapshot == nil && selector.corrupt.isEmpty
-    else {
+    let usesSnapshots =
+      isCluster || view.state.hasSavedSnapshot || snapshot != nil || !selector.corrupt.isEmpty
+    guard base.index >= start.index || !usesSnapshots else {
       throw LogError(
         .corrupt,
         "\(directory.path): no valid snapshot covers the entries before \(view.firstIndex); run "

@@ -69,6 +69,11 @@ package struct BatchBuilder: ~Copyable {
       && time.milliseconds - firstTime.milliseconds < 1 << 32
   }
 
+  /// Returns whether the terms and times of two entries, which are in order, fit in one batch.
+  package static func spans(_ first: Entry, _ last: Entry) -> Bool {
+    last.term - first.term < 1 << 24 && last.time.milliseconds - first.time.milliseconds < 1 << 32
+  }
+
   /// Appends the contents of `entry`, which must fit and have the index `nextIndex`.
   package mutating func append(_ entry: Entry) {
     precondition(entry.index == nextIndex, "the entries of a batch must be consecutive")
@@ -131,7 +136,7 @@ package struct BatchBuilder: ~Copyable {
     writer.replace(at: Layout.frameHeader, with: checksum)
     return FramedBatch(
       writer: writer, bodyChecksum: checksum, firstIndex: firstIndex, count: count,
-      termRuns: termRuns, lastTime: lastTime)
+      termRuns: termRuns, lastTime: lastTime, rawBytes: raw)
   }
 
   /// Returns a new buffer with the payloads compressed, or `nil` if the `compression` policy leaves
@@ -185,6 +190,8 @@ package struct FramedBatch: ~Copyable {
   /// `firstIndex` (see `Frame.skip`).
   package let termRuns: TermRuns
   package let lastTime: LogTime
+  /// The total uncompressed size of the payloads.
+  package let rawBytes: Int
 
   package var lastIndex: LogIndex { firstIndex + LogIndex(count) - 1 }
   package var bodyBytes: Int { writer.count - Layout.frameHeader }
@@ -213,15 +220,15 @@ package struct FramedBatch: ~Copyable {
     bodyChecksum = batch.header.checksum
     firstIndex = batch.header.firstIndex
     count = batch.header.count
-    lastTime = batch.header.lastTime
+    (lastTime, rawBytes) = (batch.header.lastTime, batch.header.rawBytes)
     self.termRuns = termRuns
   }
 
   init(
     writer: consuming ByteWriter, bodyChecksum: UInt32, firstIndex: LogIndex, count: Int,
-    termRuns: TermRuns, lastTime: LogTime
+    termRuns: TermRuns, lastTime: LogTime, rawBytes: Int
   ) {
-    self.lastTime = lastTime
+    (self.lastTime, self.rawBytes) = (lastTime, rawBytes)
     self.writer = writer
     self.bodyChecksum = bodyChecksum
     self.firstIndex = firstIndex

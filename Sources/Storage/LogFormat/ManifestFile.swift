@@ -14,7 +14,8 @@ package enum ManifestChange: Hashable, Sendable {
   case ended(UID, SegmentEnd, hasDiscardedTail: Bool)
   /// The segment's footer was written, and the file is now immutable.
   case sealed(UID, SegmentSeal)
-  /// A corrupt segment was replaced by a new file with the same entries.
+  /// A segment was replaced by a new file with the same entries. A repacked file also has those of
+  /// the preceding segments, which the same edit drops.
   case replaced(UID, by: SegmentRecord)
   /// Advances the first index of the log.
   case logStart(LogIndex, previousTerm: Term)
@@ -25,6 +26,10 @@ package enum ManifestChange: Hashable, Sendable {
   case droppedName(SegmentName)
   /// The file of a dropped segment was deleted.
   case deleted(SegmentName)
+  /// Replaces the epochs of a standalone log.
+  case epochs(EpochHistory)
+  /// A standalone log has saved its first snapshot.
+  case snapshotSaved
 }
 
 /// The header of a manifest file.
@@ -137,7 +142,7 @@ package struct ManifestEdit: Hashable, Sendable {
   /// Throws if `changes` exceed the size limit of an edit.
   ///
   /// The first edit of a manifest file lists all segments, so this limit also bounds the number of
-  /// segments in a log. Each segment takes about 120 bytes of the edit, plus 16 per leader change,
+  /// segments in a log. Each segment takes about 130 bytes of the edit, plus 16 per leader change,
   /// which allows about two million segments. That is 130 TB of log with 64 MiB segments, or 35 GB
   /// with the minimum segment size of 16 KiB.
   package static func requireEncodable(_ changes: [ManifestChange]) throws(FormatError) {
@@ -229,6 +234,10 @@ package struct ManifestEdit: Hashable, Sendable {
     case 9: return .droppedName(try reader.name())
     case 10: return .deleted(try reader.name())
     case 11: return .replaced(try reader.uid(), by: try reader.record())
+    case 12:
+      let count = Int(try reader.u8())
+      return .epochs(try EpochHistory(count: count, from: &reader))
+    case 13: return .snapshotSaved
     default: throw FormatError(.unsupported, "unknown manifest change kind \(kind)")
     }
   }
@@ -304,6 +313,11 @@ extension ByteWriter {
       u8(11)
       self.uid(uid)
       self.record(record)
+    case .epochs(let history):
+      u8(12)
+      u8(UInt8(history.epochs.count))
+      history.write(to: &self)
+    case .snapshotSaved: u8(13)
     }
   }
 
@@ -323,9 +337,11 @@ extension ByteWriter {
     u64(end.index)
     u64(end.term)
     u32(end.checksum)
-    u64(end.times.last.milliseconds)
-    u64(end.times.latest.milliseconds)
-    u8(end.times.isOrdered ? 1 : 0)
+    u64(end.statistics.lastTime.milliseconds)
+    u64(end.statistics.latestTime.milliseconds)
+    u8(end.statistics.isOrdered ? 1 : 0)
+    u64(end.statistics.entryCount)
+    u64(end.statistics.payloadBytes)
     u32(UInt32(end.termRuns.count))
     for run in end.termRuns {
       u64(run.firstIndex)
@@ -380,9 +396,11 @@ extension ByteReader {
     var end = SegmentEnd(
       ordinal: try u32(), offset: try size(), index: try counter(), term: try counter(),
       checksum: try u32(), termRuns: [])
-    end.times.last = LogTime(milliseconds: try counter())
-    end.times.latest = LogTime(milliseconds: try counter())
-    end.times.isOrdered = try u8() != 0
+    end.statistics.lastTime = LogTime(milliseconds: try counter())
+    end.statistics.latestTime = LogTime(milliseconds: try counter())
+    end.statistics.isOrdered = try u8() != 0
+    end.statistics.entryCount = try counter()
+    end.statistics.payloadBytes = try counter()
     for _ in 0..<(try u32()) {
       end.termRuns.append(TermRun(firstIndex: try counter(), term: try counter()))
     }

@@ -12,11 +12,11 @@ package struct SegmentEnd: Hashable, Sendable {
   package var checksum: UInt32
   /// The terms of the segment's entries, stored here so that term lookups need not read the file.
   package var termRuns: [TermRun]
-  package var times: SegmentTimes
+  package var statistics: SegmentStatistics
 
   package init(
     ordinal: UInt32, offset: Int, index: LogIndex, term: Term, checksum: UInt32,
-    termRuns: [TermRun], times: SegmentTimes = SegmentTimes()
+    termRuns: [TermRun], statistics: SegmentStatistics = SegmentStatistics()
   ) {
     self.ordinal = ordinal
     self.offset = offset
@@ -24,7 +24,7 @@ package struct SegmentEnd: Hashable, Sendable {
     self.term = term
     self.checksum = checksum
     self.termRuns = termRuns
-    self.times = times
+    self.statistics = statistics
   }
 }
 
@@ -152,11 +152,11 @@ extension SegmentRecord {
   }
 
   /// Throws unless `record` can replace this segment. The replacement must be sealed, end at the
-  /// same index and term, and start no earlier.
+  /// same index and term, and start no earlier unless it is repacked.
   package func validate(replacement record: SegmentRecord) throws(FormatError) {
     try record.validate()
     guard let end, record.seal != nil, record.end?.index == end.index, record.end?.term == end.term,
-      record.firstIndex >= firstIndex
+      record.firstIndex >= firstIndex || record.purpose == .repacked
     else {
       throw FormatError(
         .inconsistent, "segment \(record.fileName) is not a valid replacement for \(fileName)")
@@ -218,6 +218,11 @@ package struct ManifestState: Hashable, Sendable {
   package var boots: [Boot] = []
   /// Whether the most recent boot ended with a clean close.
   package var isClosed = false
+  /// The epochs of a standalone log, except those that start in frames of the active segment after
+  /// its `durableThrough`. A cluster's epochs are in its entries and snapshots.
+  package var epochs = EpochHistory()
+  /// Whether a standalone log has ever saved a snapshot, so that its trimmed entries need one.
+  package var hasSavedSnapshot = false
 
   package init(group: UID, incarnation: UID) {
     self.group = group
@@ -296,6 +301,8 @@ package struct ManifestState: Hashable, Sendable {
       dropped.append(name)
     case .deleted(let name):
       dropped.removeAll { $0 == name }
+    case .epochs(let history): epochs = history
+    case .snapshotSaved: hasSavedSnapshot = true
     }
   }
 
@@ -377,6 +384,8 @@ package struct ManifestState: Hashable, Sendable {
     if firstIndex > 1 { changes.append(.logStart(firstIndex, previousTerm: previousTerm)) }
     for record in segments { changes.append(.added(record)) }
     changes += dropped.map { .droppedName($0) }
+    if !epochs.epochs.isEmpty { changes.append(.epochs(epochs)) }
+    if hasSavedSnapshot { changes.append(.snapshotSaved) }
     if isClosed, let last = segments.last {
       changes.append(.closed(last.uid, ordinal: last.durableThrough))
     }

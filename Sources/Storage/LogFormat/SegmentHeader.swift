@@ -15,6 +15,11 @@ package enum SegmentPurpose: UInt8, Sendable, CaseIterable {
   case rebuilt = 3
   /// Created by a running node to replace a corrupt segment in the middle of the log.
   case repaired = 4
+  /// Created by a running log to replace sparse segments in the middle of the log.
+  case repacked = 5
+
+  /// Whether the segment takes the place of earlier ones without ending the log.
+  package var isReplacement: Bool { self == .repaired || self == .repacked }
 }
 
 /// The first page of a segment file.
@@ -24,7 +29,7 @@ package enum SegmentPurpose: UInt8, Sendable, CaseIterable {
 ///          8    4  CRC32C of bytes 12 ..< 4096, including the zero padding
 ///         12    4  major, minor version (u16 each)
 ///         16   12  compatible, read-only-compatible, incompatible feature bits (u32 each)
-///         28    1  purpose: 0 roll, 1 copy-forward, 3 rebuilt, 4 repaired
+///         28    1  purpose: 0 roll, 1 copy-forward, 3 rebuilt, 4 repaired, 5 repacked
 ///         29    3  zero
 ///         32   16  group ID
 ///         48   16  UID of this segment

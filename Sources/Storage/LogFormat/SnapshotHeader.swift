@@ -37,7 +37,7 @@ package struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvert
 ///
 ///     offset size
 ///          0    8  magic "RLSNAP\0" 0x01
-///          8    4  CRC32C of bytes 12 ..< 104 + n
+///          8    4  CRC32C of bytes 12 ..< 104 + n + 16 e
 ///         12    4  major, minor version (u16 each)
 ///         16   16  group ID
 ///         32   16  UID of this snapshot
@@ -45,11 +45,12 @@ package struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvert
 ///         56    8  last included term
 ///         64    8  index of the configuration entry
 ///         72    4  n: size of the configuration
-///         76    4  zero
+///         76    4  e: number of epochs
 ///         80    8  number of retained entries: last included index - boundary index
 ///         88    8  term of the boundary, or 0 if no entries are retained
 ///         96    8  time of the log when the snapshot was taken
 ///        104    n  encoded configuration
+///      104+n 16 e  epochs
 public struct SnapshotHeader: Hashable, Sendable {
   static let magic: UInt64 = 0x0100_5041_4E53_4C52  // "RLSNAP\0\u{1}"
   static let fixedBytes = 104
@@ -73,6 +74,8 @@ public struct SnapshotHeader: Hashable, Sendable {
   /// The encoded cluster configuration as of the last included index. The storage layer does not
   /// interpret it.
   public var configuration: Bytes
+  /// The recent epochs of the included entries.
+  package var epochs = EpochHistory()
 
   package init(
     group: UID, uid: UID, name: SnapshotName, configurationIndex: LogIndex, configuration: Bytes,
@@ -88,9 +91,12 @@ public struct SnapshotHeader: Hashable, Sendable {
   }
 
   /// The encoded size of the header in bytes, which is also the file offset of the first block.
-  public var bytes: Int { Self.fixedBytes + configuration.count }
+  public var bytes: Int {
+    Self.fixedBytes + configuration.count + epochs.epochs.count * EpochHistory.epochBytes
+  }
   /// The maximum encoded size of a header in bytes.
-  public static let bytesMax = fixedBytes + configurationBytesMax
+  public static let bytesMax =
+    fixedBytes + configurationBytesMax + EpochHistory.countMax * EpochHistory.epochBytes
 
   /// The header in its on-disk format.
   ///
@@ -108,11 +114,12 @@ public struct SnapshotHeader: Hashable, Sendable {
     writer.u64(name.term)
     writer.u64(configurationIndex)
     writer.u32(UInt32(configuration.count))
-    writer.u32(0)
+    writer.u32(UInt32(epochs.epochs.count))
     writer.u64(retained)
     writer.u64(retained == 0 ? 0 : boundary.term)
     writer.u64(time.milliseconds)
     writer.bytes(configuration.span)
+    epochs.write(to: &writer)
     writer.storeChecksum()
     return writer.finish()
   }
@@ -133,7 +140,7 @@ public struct SnapshotHeader: Hashable, Sendable {
     name = SnapshotName(index: try reader.counter(), term: try reader.counter())
     configurationIndex = try reader.counter()
     let length = Int(try reader.u32())
-    try reader.skip(4)
+    let epochCount = Int(try reader.u32())
     let (retained, boundaryTerm) = (try reader.u64(), try reader.u64())
     time = LogTime(milliseconds: try reader.counter())
     guard length <= Self.configurationBytesMax else {
@@ -143,7 +150,8 @@ public struct SnapshotHeader: Hashable, Sendable {
         at: 72)
     }
     configuration = Bytes(copying: try reader.span(length))
-    guard CRC32C.checksum(bytes.extracting(12..<Self.fixedBytes + length)) == checksum else {
+    epochs = try EpochHistory(count: epochCount, from: &reader)
+    guard CRC32C.checksum(bytes.extracting(12..<reader.offset)) == checksum else {
       throw FormatError(.badChecksum, "snapshot header checksum mismatch", at: 8)
     }
     guard major == FormatVersion.major else {

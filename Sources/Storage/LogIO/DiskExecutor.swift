@@ -64,6 +64,8 @@ package struct DiskExecutor: ~Copyable {
       try copy(from, from: offset, to: to)
     case .close(let name):
       close(name)
+    case .perform(let step):
+      try step.task.run(in: directory)
     }
   }
 

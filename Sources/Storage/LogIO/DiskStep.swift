@@ -28,6 +28,8 @@ package enum DiskStep: Sendable, Hashable {
   case copy(String, from: Int, to: String)
   /// Closes the executor's handle for a file, if it has one.
   case close(String)
+  /// Runs a task that only reads.
+  case perform(AnyDiskTask)
 
   /// The file that the step operates on, or `nil` for a step on a directory.
   ///
@@ -37,7 +39,7 @@ package enum DiskStep: Sendable, Hashable {
     case .create(let name, _), .write(let name, _, _, _), .sync(let name), .truncate(let name, _),
       .rename(let name, _), .remove(let name), .copy(_, _, let name), .close(let name):
       name
-    case .makeDirectory, .syncDirectory: nil
+    case .makeDirectory, .syncDirectory, .perform: nil
     }
   }
 }

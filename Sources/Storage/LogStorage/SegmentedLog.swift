@@ -188,6 +188,12 @@ public final class SegmentedLog: Sendable {
         reporter.report(finding)
         findings.append(finding)
       }
+      if let missing = try StandaloneSnapshots.missingSnapshot(
+        for: plan.opened.manifest, in: directory)
+      {
+        reporter.report(missing)
+        findings.append(missing)
+      }
       try selector?.quarantineCorruptSnapshots(in: directory)
     } catch {
       lock.release()
@@ -452,12 +458,13 @@ public final class SegmentedLog: Sendable {
   /// - Parameter index: The index of the first entry to keep. An index up to `firstIndex` has no
   ///   effect.
   /// - Throws: `LogError` with `outOfRange` if `index` is greater than `appendedIndex + 1`, or if
-  ///   the log has a snapshot that does not cover the deleted entries.
+  ///   the log has a snapshot that does not cover the deleted entries; or with `lost` if it has lost
+  ///   all of its snapshots.
   public func trim(before index: LogIndex) async throws(LogError) {
     let last = max(index, 1) - 1
     if last > durableIndex { try await sync() }
     try await perform { engine throws(LogError) in
-      try snapshots.validateTrim(through: last)
+      try snapshots.validateTrim(through: last, of: engine.manifest)
       return try engine.compact(through: last)
     }
   }
@@ -481,7 +488,7 @@ public final class SegmentedLog: Sendable {
             + "\(last); trim all entries, and choose an index after the end, up to 2^61")
       }
       guard index > first else { return nil }
-      try snapshots.validateTrim(through: index - 1)
+      try snapshots.validateTrim(through: index - 1, of: engine.manifest)
       return try engine.reset(after: index - 1, term: engine.lastTerm)
     }
   }

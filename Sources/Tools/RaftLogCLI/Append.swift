@@ -37,7 +37,13 @@ struct Append: RaftlogCommand {
   @Option(help: "The maximum length of a line, in bytes.")
   var maxEntryBytes = EngineOptions().entryBytesMax
 
+  @Option(help: "The padding that is tolerated before small batches are repacked, in bytes.")
+  var maxPaddingBytes = EngineOptions().paddingBytesMax
+
   func validate() throws {
+    guard maxPaddingBytes >= 0 else {
+      throw ValidationError("--max-padding-bytes must not be negative, but is \(maxPaddingBytes).")
+    }
     let allowed = EngineOptions.segmentBytesMin...Layout.segmentBytesMax
     guard allowed.contains(segmentBytes) else {
       throw ValidationError(
@@ -71,6 +77,7 @@ struct Append: RaftlogCommand {
     options.engine.syncMode = sync.mode
     options.engine.segmentBytes = segmentBytes
     options.engine.entryBytesMax = maxEntryBytes
+    options.engine.paddingBytesMax = maxPaddingBytes
     do {
       return try SegmentedLog.open(data.path, options: options)
     } catch {

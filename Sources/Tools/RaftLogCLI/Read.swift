@@ -67,6 +67,7 @@ struct Read: RaftlogCommand {
     }
     try range.require(start: view.firstIndex, of: data.path)
     let first = since.map(view.startIndex) ?? range.from ?? view.firstIndex
+    if follow { scan.closeRetainedFiles() }
     do {
       try follow ? tail(view, from: first, directory) : print(view, from: first, directory)
     } catch let error as LogError where error.code == .corrupt || error.code == .lost {

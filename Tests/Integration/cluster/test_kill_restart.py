@@ -7,7 +7,10 @@ import itertools
 import signal
 import time
 
+import pytest
+
 from harness.cluster import Workload
+from harness.process import walinspect
 
 
 def restart(node):
@@ -49,11 +52,17 @@ def pause_leader(cluster, rng):
 FAULTS = [kill_leader, kill_all_nodes, kill_during_recovery, pause_leader, kill_any_node]
 
 
-def test_history_stays_linearizable_and_no_acknowledged_write_is_lost(cluster, rounds, rng):
+@pytest.mark.parametrize("repacks", [False, pytest.param(True, marks=pytest.mark.extended)])
+def test_history_stays_linearizable_and_no_acknowledged_write_is_lost(
+    cluster, rounds, rng, repacks
+):
     def read_values(node, name):
         keys = [f"{name}:{key}" for key in range(5)]
         return cluster.wait_until(lambda: node.try_call("MGET", *keys), f"{node} serves reads")
 
+    if repacks:
+        # A busy node does not repack the entries that an automatic snapshot will compact.
+        cluster.arguments = "--snapshot-every", "off"
     cluster.start()
     values = {}
     for number, fault in zip(rounds(10, extended=30), itertools.cycle(FAULTS)):
@@ -62,7 +71,7 @@ def test_history_stays_linearizable_and_no_acknowledged_write_is_lost(cluster, r
         workload = Workload(name, cluster)
         cluster.wait_for_writes()
         time.sleep(rng.uniform(0, 0.3))
-        if rng.randrange(3) == 0:
+        if rng.randrange(3) == 0 and not repacks:
             rng.choice(cluster.nodes).try_call("RAFT", "SNAPSHOT")
         fault(cluster, rng)
         time.sleep(rng.uniform(0.05, 0.55))
@@ -75,3 +84,5 @@ def test_history_stays_linearizable_and_no_acknowledged_write_is_lost(cluster, r
     for node in cluster:
         assert {name: read_values(node, name) for name in values} == values, node
     cluster.stop_and_verify()
+    for node in cluster if repacks else []:
+        assert walinspect("stat", "--json", node.log).records[0]["repackedSegments"] > 0

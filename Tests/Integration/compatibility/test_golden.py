@@ -108,7 +108,7 @@ def test_data_of_a_development_build_is_refused_and_unchanged(node, name):
         commands += ["raftlog restore --from old --data new"]
     else:
         commands += ["walinspect follow old", "walinspect repair --apply old"]
-        commands += ["walinspect salvage old", "raftlog read --data old"]
+        commands += ["walinspect salvage old --to -", "raftlog read --data old"]
         commands += ["raftlog backup --data old --to archive", "raftlog append --data old"]
     if name == "node-stopped":
         commands += ["raftlog recover-quorum --data old --into new"]

@@ -7,9 +7,9 @@ import pytest
 from harness.log import Log
 from harness.process import Exit, run, walinspect
 
-# The output of `read --json` for the payload "x", given its index and term.
+# The output of `read --json` for the payload "x", given its index, term and time.
 APPENDED_ENTRY = (
-    '{"format":"raftlog.entry/1","index":%s,"term":%s,'
+    '{"format":"raftlog.entry/1","index":%s,"term":%s,"time":"%s",'
     '"kind":"data","crc":"a93c5f93","payload":"eA=="}\n'
 )
 
@@ -36,7 +36,9 @@ def check_image(expectation):
 
     # Appending runs recovery. The log must then be clean, even if files were quarantined.
     image.append(["x"])
-    assert image.read("--json").stdout == entries + APPENDED_ENTRY % tuple(next_entry.split())
+    result = image.read("--json")
+    appended = APPENDED_ENTRY % (*next_entry.split(), result.records[-1]["time"])
+    assert result.stdout == entries + appended
     image.verify()
 
 

@@ -11,7 +11,7 @@ from .process import walinspect
 # These offsets come from Docs/Internals/Format.md. FIRST_FRAME is relative to the start of a
 # segment. The others are relative to the start of a batch frame.
 FIRST_FRAME = 4096
-IN_FRAME_HEADER, IN_BATCH_HEADER, IN_ENTRIES = 40, 88, 130
+IN_FRAME_HEADER, IN_BATCH_HEADER, IN_ENTRIES = 40, 88, 138
 
 
 def numbers(first, last):

@@ -22,6 +22,8 @@ SIZES = {
     "streams": 2_000,
     # The most streams that one read may name.
     "sources": 10_000,
+    # The most stream operations in a transaction.
+    "lookups": 5_000,
     # The most commands in a transaction, apart from a few others.
     "queued": 49_990,
     "keys": 1_000_000,
@@ -314,8 +316,8 @@ TRANSACTIONS = [
     command(
         "MULTI; RAFT SESSION 1 1; INCR n; queued x KEYS *missing; EXEC", f"*N | {TOO_MANY_STEPS}"
     ),
-    command("MULTI; sources x XAUTOCLAIM log workers c 100000000 0; EXEC", "*N *3"),
-    command("MULTI; sources x XREADGROUP GROUP workers c STREAMS log 0; EXEC", "*N *1"),
+    command("MULTI; lookups x XAUTOCLAIM log workers c 100000000 0; EXEC", "*N *3"),
+    command("MULTI; lookups x XREADGROUP GROUP workers c STREAMS log 0; EXEC", "*N *1"),
     command("MULTI; queued x DEL missing; EXEC", "*N :0"),
     command("MULTI; INCR n; queued x XGROUP HELP; EXEC", f"*N | {TOO_MANY_STEPS}"),
     command("MULTI; max x FLUSHALL; DISCARD", "+OK | -ERR transaction exceeds"),
@@ -389,7 +391,7 @@ KEY_WRITES = [
 STREAM_WRITES = [
     command("XADD other * f <value>; XREVRANGE other + - COUNT 1", "$N"),
     command("XADD other * max[f v]; XREVRANGE other + - COUNT 1", "$N"),
-    command("MULTI; sources x XGROUP DELCONSUMER log workers missing; EXEC", "*N"),
+    command("MULTI; lookups x XGROUP DELCONSUMER log workers missing; EXEC", "*N"),
     command("DEL <key>; XADD <key> * f v; XGROUP CREATE <key> g 0; SET <key> 1", ":1"),
     command("max x XSETID log 1#", "+OK"),
     command("max x XGROUP SETID log g000000000001 %", "+OK"),
@@ -408,8 +410,8 @@ STREAM_WRITES = [
         "claims among scattered pending records",
         [
             send("SET a b; 40 x XAUTOCLAIM log sparse c 100000000 0 COUNT 1000", "+OK"),
-            send("MULTI; sources x XAUTOCLAIM log sparse c 100000000 0; EXEC", "*N"),
-            send("MULTI; XCLAIM log sparse c 100000000 sources[%-1]; EXEC", "*1"),
+            send("MULTI; lookups x XAUTOCLAIM log sparse c 100000000 0; EXEC", "*N"),
+            send("MULTI; XCLAIM log sparse c 100000000 lookups[%-1]; EXEC", "*1"),
         ],
     ),
     unbounded("XCLAIM log workers <name> 0 max[%-1]", "*N"),

@@ -28,6 +28,7 @@ extension RuntimeCluster {
     case .separate: for peer in peers where random.oneIn(2) { world.separate(node, from: peer) }
     case .heal: heal()
     case .stallLinks:
+      oracle.messageDelayMax = max(oracle.messageDelayMax, Int((end - world.now) / 1_000_000))
       let (stallsOutbound, stallsInbound) = random.pick([
         (true, false), (false, true), (true, true),
       ])
@@ -43,7 +44,10 @@ extension RuntimeCluster {
     case .fillDisk:
       let disk = nodes[diskOf: node]
       disk.capacity = disk.usedBytes + random.pick([0, 20_000])
-    case .setRoundTrip: nodes.setRoundTripDelay(.milliseconds(random.pick([0, 0, 0, 20, 200])))
+    case .setRoundTrip:
+      let milliseconds = random.pick([0, 0, 0, 20, 200])
+      nodes.setRoundTripDelay(.milliseconds(milliseconds))
+      oracle.messageDelayMax = max(oracle.messageDelayMax, milliseconds / 2)
     case .setWriteLatency:
       let slow = random.pick([[], [], [node], peers + [node]])
       let delay = Duration.milliseconds(random.pick([20, 200]))

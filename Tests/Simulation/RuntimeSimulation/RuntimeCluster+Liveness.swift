@@ -2,6 +2,7 @@ import LogFormat
 import Raft
 import RaftLog
 import RaftLogTesting
+import RaftNode
 import RaftSimulation
 
 extension RuntimeCluster {
@@ -50,6 +51,7 @@ extension RuntimeCluster {
     guard let leader = lastLeader, let status = try? await nodes[leader].status(),
       status.role == .leader
     else { return "there is no leader" }
+    if (try? await nodes[leader].storage()?.repackedBytes) ?? 0 > 0 { oracle.count(.repack) }
     let members = status.members
     // Write only after the membership change. A joining node is rightly not promoted while entries
     // arrive faster than it stores them, and with small segments a slow disk stores few per second.

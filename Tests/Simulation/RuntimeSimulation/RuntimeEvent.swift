@@ -20,6 +20,7 @@ enum RuntimeEvent: String, SimulationEvent, CaseIterable {
   case recordExpiry = "idle streams emptied by age"
   case relocation = "relocation entries applied"
   case staleRelocation = "relocations that raced with a removal"
+  case repack = "leaders that repacked segments"
   case clientDisconnect = "clients disconnected during a request"
   case eviction = "requests on connections closed by an outage"
   case archiveChange = "objects archived or deleted"

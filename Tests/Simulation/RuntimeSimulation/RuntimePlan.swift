@@ -54,6 +54,10 @@ package struct RuntimePlan: Sendable {
     ])
     // The headroom must hold a few segments and snapshots, as it does with the default sizes.
     if persistentFault != nil { options.engine.reserveBytes = 96 << 10 }
+    var peek = random
+    if peek.next() >> 63 == 0 {
+      (options.engine.paddingBytesMax, options.engine.repackIdleDelay) = (24 << 10, .seconds(1))
+    }
   }
 
   /// A one-line description for failure reports.

@@ -102,6 +102,7 @@ struct StorageCommand: ParsableCommand {
       search.printRow("  \(outcome)", report.crashOutcomes[outcome] ?? 0)
     }
     search.printRow("compactions during truncation", report.compactionsDuringTruncation)
+    search.printRow("repacks", report.repacks)
     search.printRow("injected I/O errors", report.faults)
     search.printRow("  power-loss states", report.faultImages)
     search.printRow("out-of-space errors", report.outOfSpaceFailures)

@@ -155,7 +155,7 @@ struct ManifestFileTests {
 
   @Test func excessiveTermRunCountIsRejected() {
     // The count follows the kind, UID, ordinal, offset, index, term, checksum and statistics.
-    let offset = 1 + 16 + 4 + 8 + 8 + 8 + 4 + 17
+    let offset = 1 + 16 + 4 + 8 + 8 + 8 + 4 + 33
     #expect(errorCode { try decode(patched(Self.changes[3], at: offset, with: UInt32.max)) } != nil)
     #expect(errorCode { try decode(patched(Self.changes[3], at: offset, with: UInt32(2))) } == nil)
     #expect(
@@ -163,7 +163,7 @@ struct ManifestFileTests {
   }
 
   @Test func unknownChangeKindIsUnsupported() {
-    for kind in [0, 12, 127, 255] as [UInt8] {
+    for kind in [0, 14, 127, 255] as [UInt8] {
       let bytes = patched(Self.changes[1], at: 0, with: kind)
       #expect(errorCode { try decode(bytes) } == .unsupported)
     }
@@ -189,7 +189,7 @@ struct ManifestFileTests {
       errorCode { try decode(patched(added, at: firstIndex, with: UInt64(0))) } == .inconsistent)
     #expect(errorCode { try decode(patched(added, at: firstIndex, with: UInt64.max)) } != nil)
     #expect(errorCode { try decode(patched(added, at: purpose, with: UInt8(3))) } == nil)
-    #expect(errorCode { try decode(patched(added, at: purpose, with: UInt8(5))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(added, at: purpose, with: UInt8(6))) } == .inconsistent)
     #expect(errorCode { try decode(patched(added, at: flags, with: UInt8(4))) } == nil)
     #expect(errorCode { try decode(patched(added, at: flags, with: UInt8(8))) } == .inconsistent)
     #expect(errorCode { try decode(patched(added, at: flags, with: UInt8(1))) } == .truncated)

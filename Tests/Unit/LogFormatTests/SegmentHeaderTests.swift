@@ -45,7 +45,7 @@ struct SegmentHeaderTests {
   }
 
   @Test func outOfRangeFieldsAreRejected() {
-    #expect(errorCode { try decode(patched(at: 28, with: UInt8(5))) } == .inconsistent)
+    #expect(errorCode { try decode(patched(at: 28, with: UInt8(6))) } == .inconsistent)
     #expect(errorCode { try decode(patched(at: 80, with: UInt64(0))) } == .inconsistent)
     // The first index must not exceed `Layout.indexMax`, so that index arithmetic cannot overflow.
     #expect(errorCode { try decode(patched(at: 80, with: Layout.indexMax + 1)) } != nil)

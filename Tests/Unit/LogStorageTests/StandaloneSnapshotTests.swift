@@ -97,6 +97,10 @@ import Testing
     #expect(
       await logError { try await log.entries(from: .afterSnapshot).values() }?.firstIndex == 5)
     #expect(await logError { try await save(log, 3) }?.firstIndex == 5)
+    #expect(log.base.findings.map(\.verdict) == [.snapshotLost])
+    #expect(await logError { try await log.trim(before: 6) }?.code == .lost)
+    try await save(log, 5)
+    try await log.trim(before: 6)
   }
 
   @Test func logThatEndsBeforeSnapshotContinuesAfterIt() async throws {

@@ -217,7 +217,7 @@ import Testing
   }
 
   @Test(arguments: [
-    ("PING", 50_000, "commands"), ("XCLAIM s g c 0 1", 10_000, "stream operations other than XADD"),
+    ("PING", 50_000, "commands"), ("XCLAIM s g c 0 1", 5_000, "stream operations other than XADD"),
   ])
   func transactionWithTooManyCommandsIsRejected(line: String, limit: Int, unit: String) throws {
     let client = try connect()

@@ -218,7 +218,7 @@ import Testing
 
   @Test func sizeLimitFreesSpaceOnEveryReplica() async throws {
     try await cluster.run {
-      try await cluster[1].setRetention(bytes: 128 << 10)
+      try await cluster[1].setRetention(bytes: 700)
       try await append(1...200)
       try await cluster.sleep(for: .seconds(30))
       let kept = try await cluster[1].entries().values()

@@ -79,6 +79,21 @@ import Testing
     #expect(report.compactionsDuringTruncation > 0)
   }
 
+  /// About half of the seeds enable repacking.
+  @Test func crashOrFaultAtEveryStepOfARepackLosesNothing() {
+    var exploration = ExplorationOptions()
+    exploration.imagesPerPoint = 12
+    var report = StorageReport()
+    for seed in UInt64(51)...58 {
+      let explorer = StorageExplorer(seed: seed, exploration: exploration)
+      explorer.explore([.append, .append, .idle, .batch, .append, .idle, .truncate, .burst, .idle])
+      explorer.exploreFaults([.append, .append, .idle, .append, .append, .idle, .truncate])
+      report.add(explorer.report)
+    }
+    #expect(report.failures.isEmpty, "\(report.failures)")
+    #expect(report.repacks >= 6, "only \(report.repacks) repacks")
+  }
+
   /// Runs seeds until every verdict that a crash can cause has occurred.
   @Test(.enabled(if: isReleaseBuild, "needs -c release"))
   func everyCrashVerdictIsCovered() {
@@ -212,14 +227,18 @@ import Testing
   /// Copies each page of each segment over every other page of that segment.
   @Test(arguments: StopKind.allCases)
   func misdirectedPagesCauseNoSilentCorruption(stop: StopKind) throws {
-    for seed in UInt64(1)...3 {
+    // About half of the logs are repacked, and have few frames per segment.
+    var (pages, outOfOrder) = (0, 0)
+    for seed in UInt64(1)...8 {
       var explorer = try FlipExplorer(misdirecting: stop, seed: seed)
       explorer.misdirectAll()
       let report = explorer.report
       #expect(report.failures.isEmpty, "\(report.failures)")
-      #expect(report.pages >= 80, "only \(report.pages) pages")
-      #expect(report.verdicts["G"] ?? 0 > 0, "no page was found out of order")
+      pages += report.pages
+      outOfOrder += report.verdicts["G"] == nil ? 0 : 1
     }
+    #expect(pages >= 400, "only \(pages) pages")
+    #expect(outOfOrder >= 3, "only \(outOfOrder) logs had a page that was found out of order")
   }
 }
 

@@ -63,6 +63,7 @@ package struct NewLog: ~Copyable {
       let ticket = try engine.reset(after: boundary.index, term: boundary.term)
       try driver.run(&engine, untilDurable: ticket)
     }
+    if node == nil, time != nil { _ = try engine.recordSnapshot() }
     self.directory = directory
     self.boundary = boundary
     self.time = time ?? .epoch

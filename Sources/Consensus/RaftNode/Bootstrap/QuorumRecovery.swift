@@ -106,11 +106,16 @@ package struct QuorumRecovery: Sendable {
     self.directory = directory
     do {
       let evidence = try DirectoryEvidence.collect(directory)
+      let diagnosis = Diagnosis(evidence)
+      let unsupported = diagnosis.findings.filter { $0.verdict == .unsupported }
+      guard unsupported.isEmpty else {
+        throw LogError(blockedBy: unsupported, path: directory.path)
+      }
       guard evidence.isClusterMember || evidence.watermark.record?.memberCount ?? 0 > 0 else {
         throw LogError(.foreign, "\(directory.path) does not contain the log of a cluster member")
       }
       survivor = try NodeRecovery(
-        Diagnosis(evidence), in: directory, fallbackVote: Self.fallbackVote(evidence))
+        diagnosis, in: directory, fallbackVote: Self.fallbackVote(evidence))
       clusterName = evidence.newestVote?.clusterName
       try requireSnapshot()
       boundary = try findBoundary()

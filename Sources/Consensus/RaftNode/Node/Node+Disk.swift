@@ -8,7 +8,11 @@ extension Node {
   mutating func jobCompleted(_ job: JobID, _ failure: StepFailure?) {
     guard SnapshotLane.owns(job) else {
       state.engine.completed(job, failure, now: now)
-      for warning in state.engine.drainWarnings() { state.report(.storageWarning(warning)) }
+      for warning in state.engine.drainWarnings() {
+        state.report(.storageWarning(warning))
+        guard let index = state.engine.takeDamagedSegment()?.end?.index else { continue }
+        perform(repairer.entryUnreadable(index, isRequired: false, state))
+      }
       return
     }
     let purpose = state.snapshotLane.finish(job, succeeded: failure == nil)

@@ -125,7 +125,11 @@ extension Node {
       return entries.map { [encoded($0, slice)] } ?? []
     case (.noop, _):
       let opening = slice.first == recoveredLastIndex + 1 ? openingPayload : nil
-      return [encoded(PayloadBatch([opening ?? noopPayload], kind: .noop), slice)]
+      let prefix = opening ?? noopPayload
+      var payload = ByteWriter(capacity: 16)
+      payload.bytes(prefix.span)
+      payload.u64(boot.epochID(slice.lastPosition.term))
+      return [encoded(PayloadBatch([payload.finish()], kind: .noop), slice)]
     case (.configuration(let configuration), _):
       return [encoded(PayloadBatch([configuration.encoded], kind: .configuration), slice)]
     case (.received, .packet(let packet)):

@@ -194,6 +194,9 @@ package struct Node: ~Copyable {
     case .applied(let index, let firstRetained, let lastDataIndex, let snapshotBytes):
       retention.didApply(through: index, firstRetained: firstRetained, snapshotBytes: snapshotBytes)
       state.applied = max(applied, index)
+      // Automatic snapshots will compact the entries that the state machine does not retain.
+      let released = schedule.policy.isAutomatic ? max(firstRetained ?? .max, 1) - 1 : 0
+      state.engine.limitRepacking(through: min(index, core.commitIndex), released: released)
       step(.applied(index, lastDataIndex: lastDataIndex))
       takeSnapshotIfDue()
     case .unpinned:

@@ -15,6 +15,8 @@ public struct StorageStatus: Hashable, Sendable {
     public var bytes: Int
     /// Whether the segment is complete and its footer has been written.
     public var isSealed: Bool
+    /// The size that a retention limit counts: the uncompressed payloads, plus 24 bytes per entry.
+    public var entryBytes = 0
   }
 
   /// The segments of the log, in index order.
@@ -23,6 +25,10 @@ public struct StorageStatus: Hashable, Sendable {
   public var bytes: Int
   /// The number of syncs that the log writer has performed since the node started.
   public var syncs: Int
+  /// The space that repacking could free, in bytes.
+  public var paddingBytes = 0
+  /// The space that repacking has freed since the node started, in bytes.
+  public var repackedBytes = 0
   /// Up to 32 files that were found to be damaged during or since the node's start. The files that
   /// are still damaged come first, followed by the most recent repairs.
   public var damagedFiles: [DamagedFile] = []
@@ -45,9 +51,10 @@ extension Node {
         return StorageStatus.Segment(
           firstIndex: segment.firstIndex, lastIndex: next - 1,
           bytes: segment.seal?.size ?? segment.capacity,
-          isSealed: segment.seal != nil)
+          isSealed: segment.seal != nil, entryBytes: engine.entryBytes(of: segment))
       },
-      bytes: engine.diskBytes, syncs: engine.syncCount,
+      bytes: engine.diskBytes, syncs: engine.syncCount, paddingBytes: engine.paddingBytes,
+      repackedBytes: engine.repackedBytes,
       isBlockedOnRepair: hasUnknownConfiguration || repairer.hasCorruptEntries(after: applied),
       isDiskFull: isDiskFull)
   }

@@ -196,6 +196,7 @@ extension Node {
     let needsSmallest = isWaitingForSpace || diskFull != nil && mayBeShort
     let divisor = disk.isNearlyFull ? 64 : 16
     state.engine.limitSegments(toBytes: needsSmallest ? 0 : disk.limit / divisor)
+    state.engine.limitRepacking(toBytes: diskFull == nil ? disk.available : 0)
   }
 
   /// Compacts the log, and starts a snapshot if space or a lagging follower calls for one.

@@ -1,3 +1,4 @@
+import LogBuffers
 package import LogFormat
 import LogRecovery
 package import LogStorage
@@ -149,13 +150,14 @@ package final class Applier: @unchecked Sendable {
     let controls: [ControlEntry] =
       switch entry.kind {
       case .control: [try ControlEntry(decoding: entry.payload)]
-      case .noop: try [ControlEntry](inNoop: entry.payload)
+      case .noop: try [ControlEntry](inNoop: entry.noopContents?.prefix ?? Bytes())
       default: []
       }
     if entry.index == 1 { try requireInitialState(in: controls) }
     // A control entry finds the effects of exactly the entries before it, even in a database.
     if !controls.isEmpty { try state.finishBatch(at: entry.index - 1) }
     for control in controls { try apply(control, at: entry.index, to: state) }
+    if let id = entry.noopContents?.epochID { state.control.epochs.begin(id, at: entry.index) }
     unsafe proposer?.succeed(unchecked: entry.index)
   }
 
@@ -220,7 +222,9 @@ package final class Applier: @unchecked Sendable {
       try header.write(to: &writer)
       try capture(&writer)
     }
-    return (state.summary(at: applied), write)
+    var summary = state.summary(at: applied)
+    summary.epochs = state.control.epochs
+    return (summary, write)
   }
 
   /// Sets or removes the closure that receives the state at the entry of a comparison. Thread-safe.
@@ -231,10 +235,12 @@ package final class Applier: @unchecked Sendable {
   private func captureDigest(of state: any ReplicaState, at index: LogIndex) throws -> DigestCapture
   {
     let (version, digest) = (state.control.version, try state.digest())
+    let epoch = state.control.epochs.epochs.last?.id ?? 0
     return DigestCapture(
       applied: state.summary(at: index), supportedVersion: state.supportedVersion
     ) {
       try $0.combine(version)
+      try $0.combine(epoch)
       try digest(&$0)
     }
   }

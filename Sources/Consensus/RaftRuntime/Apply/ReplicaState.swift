@@ -93,6 +93,8 @@ package struct AppliedState: Sendable {
   package var snapshotBytes: Int?
   /// Set only for a plain replicated log.
   package var retention: RetentionState?
+  /// Set only for a state that is captured for a snapshot.
+  package var epochs: EpochHistory?
 
   /// Entry 1 is never a command, so a state machine cannot keep it from being compacted.
   static let firstCommandIndex: LogIndex = 2

@@ -21,7 +21,7 @@ final class SnapshotCoordinator: @unchecked Sendable {
   private var current: Attempt?
   private var queued: [Reply<LogIndex>] = []
   /// The captured state, held only while the node decides whether to save it.
-  private var capture: StateCapture?
+  private var capture: (state: StateCapture, epochs: EpochHistory)?
   private var lastFailure = "there is nothing to take a snapshot of"
 
   private let applier: Applier
@@ -63,7 +63,7 @@ final class SnapshotCoordinator: @unchecked Sendable {
     switch result {
     case .success(let (applied, state)):
       current?.index = applied.index
-      capture = state
+      capture = (state, applied.epochs ?? EpochHistory())
       context.step(.snapshotCaptured(applied.index, firstRetained: applied.firstRetained))
       // If the node needs the captured state, the step above has already called `save`. Otherwise,
       // for example if an existing snapshot is at least as recent, discard the state.
@@ -78,9 +78,11 @@ final class SnapshotCoordinator: @unchecked Sendable {
 
   /// Writes the state that was just captured, while the state machine continues to apply entries.
   func save(_ header: SnapshotHeader) {
-    guard let state = capture.take() else { preconditionFailure("no captured state to save") }
+    guard let captured = capture.take() else { preconditionFailure("no captured state to save") }
+    var header = header
+    header.epochs = captured.epochs
     current?.isWritten = true
-    io.writeSnapshot(state, header: header, context: context)
+    io.writeSnapshot(captured.state, header: header, context: context)
   }
 
   /// Records why a snapshot failed, and logs the reason if it differs from the previous reason.

@@ -11,6 +11,8 @@ package struct ControlState: Hashable, Sendable {
   var founderVersion = 1
   /// The fingerprint of the database that the cluster adopted, or 0 if it started without data.
   var adoptedFingerprint: UInt64 = 0
+  /// The epochs of the recent terms.
+  var epochs = EpochHistory()
 
   package init() {}
 
@@ -18,12 +20,16 @@ package struct ControlState: Hashable, Sendable {
     version = try reader.version()
     founderVersion = try reader.version()
     adoptedFingerprint = try reader.u64()
+    let count = Int(try reader.u8())
+    epochs = try EpochHistory(count: count, from: &reader)
   }
 
   func write(to writer: inout ByteWriter) {
     writer.version(version)
     writer.version(founderVersion)
     writer.u64(adoptedFingerprint)
+    writer.u8(UInt8(epochs.epochs.count))
+    epochs.write(to: &writer)
   }
 }
 

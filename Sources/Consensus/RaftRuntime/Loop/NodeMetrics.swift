@@ -14,6 +14,9 @@ struct NodeMetrics {
   let differingReplicas: Gauge
   private let indices: [(gauge: Gauge, value: (Status) -> LogIndex)]
   private let diskBytes: Gauge
+  private let paddingBytes: Gauge
+  private let repackedBytes: Counter
+  private var lastRepackedBytes = 0
   private let isDiskFull: Gauge
   private let segments: Gauge
   private let unrepairedFiles: Gauge
@@ -65,6 +68,8 @@ struct NodeMetrics {
       (gauge("index", [("kind", "last")]), { $0.last.index }),
     ]
     diskBytes = gauge("disk_bytes")
+    paddingBytes = gauge("padding_bytes")
+    repackedBytes = Counter(label: "raftlog.repacked_bytes", dimensions: [node], factory: factory)
     isDiskFull = gauge("disk_full")
     segments = gauge("segments")
     unrepairedFiles = gauge("unrepaired_files")
@@ -93,6 +98,9 @@ struct NodeMetrics {
     hasLeader.record(status.leader == nil ? 0 : 1)
     for (gauge, value) in indices { gauge.record(value(status)) }
     diskBytes.record(storage.bytes)
+    paddingBytes.record(storage.paddingBytes)
+    repackedBytes.increment(by: max(0, storage.repackedBytes - lastRepackedBytes))
+    lastRepackedBytes = storage.repackedBytes
     isDiskFull.record(storage.isDiskFull ? 1 : 0)
     segments.record(storage.segments.count)
     unrepairedFiles.record(storage.unrepairedFileCount)

@@ -54,7 +54,7 @@ package struct RetentionState: Hashable, Sendable {
   ///
   /// - Parameters:
   ///   - firstRecent: An index before which all entries have exceeded the age limit.
-  ///   - segments: The leader's sealed segments, in index order.
+  ///   - segments: The leader's segments in index order, with the sizes of their entries.
   func dueTrim(
     firstRecent: LogIndex, segments: [(firstIndex: LogIndex, bytes: Int)]
   ) -> RetentionCommand? {

@@ -12,8 +12,6 @@ package enum TCPKeepalive {
     /// TCP_KEEPALIVE and TCP_KEEPINTVL.
     package static let idle = tcp(0x10)
     package static let interval = tcp(0x101)
-    /// TCP_NOTSENT_LOWAT, in bytes.
-    package static let unsentBytesMax = tcp(0x201)
   #else
     /// TCP_USER_TIMEOUT, in milliseconds.
     package static let userTimeout = tcp(18)
@@ -21,8 +19,6 @@ package enum TCPKeepalive {
     /// TCP_KEEPIDLE and TCP_KEEPINTVL.
     package static let idle = tcp(4)
     package static let interval = tcp(5)
-    /// TCP_NOTSENT_LOWAT, in bytes.
-    package static let unsentBytesMax = tcp(25)
   #endif
 
   /// The idle time before the first keepalive probe, and the interval between probes, in seconds.

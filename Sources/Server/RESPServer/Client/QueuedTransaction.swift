@@ -26,6 +26,8 @@ struct QueuedTransaction {
   /// The state machine cannot pause within a transaction, and even a command that changes nothing
   /// takes it a microsecond.
   private static let countMax = 50_000
+  /// A stream operation takes up to ten microseconds.
+  private static let lookupsMax = 5_000
 
   /// Queues a command.
   ///
@@ -53,7 +55,7 @@ struct QueuedTransaction {
     }
     try check(memoryBytes, bytesMax, "bytes")
     try check(count, Self.countMax, "commands")
-    try check(demand.lookupCount, StreamRead.sourcesMax, "stream operations other than XADD")
+    try check(demand.lookupCount, Self.lookupsMax, "stream operations other than XADD")
   }
 
   /// Makes a session cover the transaction. Every replica must then record its reply.

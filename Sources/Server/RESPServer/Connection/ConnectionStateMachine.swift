@@ -153,6 +153,8 @@ struct ConnectionStateMachine: ~Copyable {
   var hasUnsentReplies: Bool { !outbox.isBacklogEmpty || remainder != nil || isEvaluatingReplies }
   /// Whether reading has paused because of the requests that wait to be processed.
   var isInputFull: Bool { inbox.unparsedBytes >= Self.unparsedBytesMax }
+  /// Whether a part of a large reply has been sent, and the rest is in memory.
+  var isWithinLargeReply: Bool { outbox.isWithinLargeReply }
   var isBusy: Bool { if case .inFlight = state { true } else { false } }
   var isClosed: Bool { if case .closed = state { true } else { false } }
 

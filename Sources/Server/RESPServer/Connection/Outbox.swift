@@ -25,6 +25,7 @@ struct Outbox {
 
   /// Whether `backlog` is empty. The current chunk may still hold unsent bytes.
   var isBacklogEmpty: Bool { backlog.isEmpty }
+  var isWithinLargeReply: Bool { takenBytes > 0 }
   var memoryBytes: Int { backlogBytes + takenBytes + chunk.readableBytes }
 
   mutating func add(_ outbound: consuming OutboundReply, _ encoder: ReplyEncoder) {

@@ -66,6 +66,8 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var pin: LogPin?
   /// The next part of a long reply, while it waits for the client to read the earlier parts.
   private var pausedReply: StreamedReply?
+  /// Whether the rest of a large value waits for the client to read its start.
+  private var isValuePaused = false
   /// The outage because of which the connection closes after its current operation.
   private(set) var eviction: Outage?
   /// The reply that ends a blocked read once the connection is closing.
@@ -168,7 +170,10 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   func channelReadComplete(context: ChannelHandlerContext) {
     lastReadAt = service.host.now
-    if connection.isInputFull { resumeReply() }
+    if connection.isInputFull {
+      isValuePaused = false
+      resumeReply()
+    }
     process()
   }
 
@@ -271,7 +276,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
 
   /// Executes one action. Returns `false` if processing must stop for now.
   private func executeNextAction() -> Bool {
-    switch connection.next(isWritable: isWritable, service.turns) {
+    switch connection.next(isWritable: isWritable && !isValuePaused, service.turns) {
     case .send(let chunk): send(chunk)
     case .execute(let batch, let transaction, let ticket):
       let work = batch.isWrite ? ClientOperation.Work.admit(batch) : .read(batch)
@@ -312,6 +317,18 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       context.writeAndFlush(wrapOutboundOut(copy chunk), promise: nil)
     }
     connection.reuse(chunk)
+    if connection.isWithinLargeReply { pauseValueIfUnread(context) }
+  }
+
+  /// Keeps the rest of a large value out of the write buffer, because many clients can share the
+  /// value, and the channel flushes and frees its buffer outside of turns.
+  private func pauseValueIfUnread(_ context: ChannelHandlerContext) {
+    guard !connection.isInputFull, writeBufferBytes > Self.streamedBytesMax else { return }
+    isValuePaused = true
+    context.writeAndFlush(wrapOutboundOut(ByteBuffer())).whenComplete { [self] _ in
+      isValuePaused = false
+      if !connection.isClosed { process() }
+    }
   }
 
   private func coalesceUntilDrained(_ context: ChannelHandlerContext) {

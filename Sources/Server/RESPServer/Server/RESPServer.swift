@@ -140,8 +140,6 @@ package final class RESPServer: Service, @unchecked Sendable {
       .childChannelOption(.tcpOption(.tcp_nodelay), value: 1)
       .childChannelOption(.socketOption(.so_keepalive), value: 1)
       .childChannelOption(TCPKeepalive.idle, value: ClientHandler.keepaliveIdleSeconds)
-      // The channels flush outside of turns when their sockets become writable, all at once.
-      .childChannelOption(TCPKeepalive.unsentBytesMax, value: 32 << 10)
       .childChannelOption(.allowRemoteHalfClosure, value: true)
       .childChannelOption(
         .writeBufferWaterMark, value: ClientHandler.writeBufferWaterMark(service.options)

@@ -69,7 +69,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   case badWatermark = "AA"
   /// Verdict AB: A snapshot fails verification.
   case corruptSnapshot = "AB"
-  /// Verdict AC: No valid snapshot holds the state or the membership that precedes a member's log.
+  /// Verdict AC: No valid snapshot holds the state or the membership that precedes the log.
   case snapshotLost = "AC"
 
   /// The seriousness of a finding, in increasing order.

@@ -26,7 +26,7 @@ struct SegmentReconstruction {
   /// An upper bound on where the log ended before it was damaged. It is set only if the last write
   /// is recognizable and nothing but zeros follows it.
   private(set) var upperBound: LogPosition?
-  private var times = SegmentTimes.unknown
+  private var statistics = SegmentStatistics.unknown
 
   /// The metadata of a frame, without its payloads.
   private struct FrameSummary {
@@ -64,7 +64,7 @@ struct SegmentReconstruction {
         try? $0.termRuns(from: $0.header.firstIndex + LogIndex(frame.skip))
       }
       if let batch = item.header {
-        times.add(batch.lastTime)
+        statistics.add(batch)
         upperBound = LogPosition(term: runs?.last?.term ?? termMax, index: batch.lastIndex)
       } else if frame.kind != .marker || frames.last?.frame.ordinal != frame.ordinal - 1 {
         upperBound = nil
@@ -161,7 +161,7 @@ struct SegmentReconstruction {
     terms = log
     end = SegmentEnd(
       ordinal: ordinal, offset: offset, index: log.lastIndex, term: log.lastTerm,
-      checksum: checksum, termRuns: log.runs, times: times)
+      checksum: checksum, termRuns: log.runs, statistics: statistics)
     if ordinal <= durableOrdinal { durableEnd = end }
   }
 }

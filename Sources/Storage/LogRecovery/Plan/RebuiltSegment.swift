@@ -26,8 +26,12 @@ package struct RebuiltSegment: Sendable {
   /// The steps that write and sync the file under its temporary name.
   package var writeSteps: [DiskStep] {
     // A sealed segment needs no space for appends.
-    [.create(temporaryName, zeros: record.seal == nil ? record.capacity : 0)]
-      + [.write(temporaryName, header.encoded(), at: 0)]
+    [.create(temporaryName, zeros: record.seal == nil ? record.capacity : 0)] + contentSteps
+  }
+
+  /// The steps that complete the file after it has been created.
+  var contentSteps: [DiskStep] {
+    [.write(temporaryName, header.encoded(), at: 0)]
       + chunks.map { .write(temporaryName, $0.bytes, at: $0.offset) }
       + [.sync(temporaryName), .close(temporaryName)]
   }

@@ -92,6 +92,7 @@ extension RecoveryPlan {
     let boot = Boot(counter: options.isMember ? 0 : 1, random: generator.next())
     state.segments = [record]
     state.boots = [boot]
+    if !options.isMember { state.epochs.begin(boot.epochID(0), at: 1) }
     let vote = VoteFile(
       generation: 0, state: HardState(), incarnation: state.incarnation, group: group,
       isClusterMember: options.isMember, clusterName: options.clusterName)

@@ -50,6 +50,8 @@ struct RecoveryPlanner {
     let active = try recoverTail(using: &generator)
     dropSuperseded()
     apply(.opened(boot))
+    state.epochs = evidence.epochs
+    if !isMember { state.epochs.begin(boot.epochID(0), at: active.end.index + 1) }
     // The new manifest commits the removal of the tail, so any loss record must be durable first.
     var votes = rewriteVotes(active, wasClosed: wasClosed)
     restoreHeaders()

@@ -59,9 +59,12 @@ package struct SegmentCopy {
       }
     }
     end.index = indices.upperBound
-    end.times.add(batch.header.lastTime)
+    end.statistics.add(batch.header)
     needsTruncation = indices.upperBound < batch.header.lastIndex
   }
+
+  /// Removes and returns the frames so far, so that a large copy need not stay in memory.
+  mutating func takeChunks() -> [(offset: Int, bytes: Bytes)] { exchange(&chunks, with: []) }
 
   /// Appends a truncation frame if the last batch has trailing entries to exclude.
   mutating func finish() {

@@ -5,10 +5,9 @@ import LogIO
 /// A compact record of the entries that a `LogTailer` has delivered, used to detect truncation.
 ///
 /// The history records which segment each delivered entry came from. An entry that is no longer in
-/// that segment was either truncated or copied to a new segment, for example by recovery. To tell
-/// these cases apart, the history keeps fingerprints of the most recently delivered entries. If a
-/// copied entry is too old to have a fingerprint, it is reported as truncated although it is
-/// unchanged. Entries that have been compacted are not checked.
+/// that segment was either truncated or copied to a new segment, for example by repacking. To tell
+/// these cases apart, the history keeps fingerprints of the most recently delivered entries. They
+/// include the time, so if the oldest one matches, the earlier entries are unchanged too. Entries that have been compacted are not checked.
 struct DeliveryHistory {
   /// The range of entries delivered from one segment.
   ///
@@ -25,12 +24,13 @@ struct DeliveryHistory {
   /// The fields that distinguish two entries with the same index.
   private struct Fingerprint: Equatable {
     let term: Term
+    let time: LogTime
     let kind: EntryKind
     /// The checksum would not do, because it is the same for all records that end with their own.
     let payloadHash: Int
 
     init(_ entry: Entry) {
-      term = entry.term
+      (term, time) = (entry.term, entry.time)
       kind = entry.kind
       payloadHash = entry.payload.hashValue
     }
@@ -129,11 +129,12 @@ struct DeliveryHistory {
   ) throws -> LogIndex {
     guard let end = lastIndex else { return retained }
     let firstRecorded = end + 1 - LogIndex(fingerprints.count)
-    guard retained < last, retained + 1 >= firstRecorded else { return retained }
+    let first = max(retained + 1, firstRecorded)
+    guard first <= last else { return retained }
     var lastMatch = retained
-    try view.replay(from: retained + 1, to: last) { entries in
+    try view.replay(from: first, to: last) { entries in
       for entry in entries {
-        guard entry.index == lastMatch + 1,
+        guard entry.index == max(lastMatch + 1, first),
           Fingerprint(entry) == fingerprints[Int(entry.index - firstRecorded)]
         else {
           return false

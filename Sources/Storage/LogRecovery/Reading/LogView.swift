@@ -69,7 +69,7 @@ public struct LogView: Sendable {
   /// Returns `nil` if there is no usable manifest or if read errors may conceal newer manifest
   /// edits.
   public init?(_ scan: StableScan, in directory: any StorageDirectory) {
-    self.init(scan.diagnosis, confirmed: scan.confirmed, in: directory)
+    self.init(scan.diagnosis, confirmed: scan.confirmed, in: scan.retainingDirectory ?? directory)
   }
 
   private init?(_ diagnosis: Diagnosis, confirmed: Diagnosis, in directory: any StorageDirectory) {
@@ -165,7 +165,7 @@ public struct LogView: Sendable {
     let segments = segments.map {
       TimeSeek.Segment(
         $0.record, lastIndex: $0.lastIndex,
-        times: ($0.record.end ?? active?.end)?.times ?? .unknown,
+        statistics: ($0.record.end ?? active?.end)?.statistics ?? .unknown,
         batches: $0.batches)
     }
     return TimeSeek(group: state.group, firstIndex: firstIndex, segments: segments)

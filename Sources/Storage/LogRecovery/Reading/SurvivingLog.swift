@@ -55,9 +55,13 @@ package struct SurvivingLog {
     let group = state?.group ?? files.lazy.compactMap(\.scan).first?.header.group
     for file in files {
       guard let scan = file.scan, scan.header.group == group,
-        let name = SegmentName(file.file.name), name.sequence > state?.active?.sequence ?? 0
+        let name = SegmentName(file.file.name)
       else { continue }
       let header = scan.header
+      let isLocal = name.sequence == header.sequence
+      // A replacement is numbered when it is started, and the log may roll before it is listed.
+      let isReplacement = isLocal && header.purpose.isReplacement
+      guard isReplacement || name.sequence > state?.active?.sequence ?? 0 else { continue }
       // The watermark shows that the writer used a segment, even if its own frames are lost.
       let syncedOrdinal = evidence.watermark.durableOrdinal(of: header.uid)
       if file.content == .empty || file.content == .redundantCopy && syncedOrdinal == 0 { continue }
@@ -68,7 +72,6 @@ package struct SurvivingLog {
       segment.scan = scan
       // A segment that the writer has used was the end of the log. A copy or a segment from a peer
       // may be incomplete, or in the middle of the log, so it takes over only what it contains.
-      let isLocal = name.sequence == header.sequence
       let isRolled = isLocal && header.purpose == .roll
       let taken =
         isRolled || isLocal && (scan.hasAppendedFrames || syncedOrdinal > 0)
@@ -76,7 +79,10 @@ package struct SurvivingLog {
         : RangeSet(scan.readableBatches.map { $0.firstIndex..<$0.lastIndex + 1 })
       for i in segments.indices {
         segments[i].indices.subtract(taken)
-        if isRolled { segments[i].lastIndex = min(segments[i].lastIndex, header.previousIndex) }
+        // A replacement starts where the segment did that it replaces.
+        if isRolled || isReplacement && segments[i].header.firstIndex < header.firstIndex {
+          segments[i].lastIndex = min(segments[i].lastIndex, header.previousIndex)
+        }
       }
       segments.append(
         Segment(

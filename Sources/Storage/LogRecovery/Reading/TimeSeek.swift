@@ -11,14 +11,16 @@ package struct TimeSeek: Sendable {
   package struct Segment: Sendable {
     let record: SegmentRecord
     let lastIndex: LogIndex
-    let times: SegmentTimes
+    let statistics: SegmentStatistics
     /// The batch locations, or `nil` if they must be loaded from the file.
     let batches: [BatchLocation]?
 
     package init(
-      _ record: SegmentRecord, lastIndex: LogIndex, times: SegmentTimes, batches: [BatchLocation]?
+      _ record: SegmentRecord, lastIndex: LogIndex, statistics: SegmentStatistics,
+      batches: [BatchLocation]?
     ) {
-      (self.record, self.lastIndex, self.times, self.batches) = (record, lastIndex, times, batches)
+      (self.record, self.lastIndex) = (record, lastIndex)
+      (self.statistics, self.batches) = (statistics, batches)
     }
   }
 
@@ -42,7 +44,7 @@ package struct TimeSeek: Sendable {
   ) -> LogIndex {
     var start = firstIndex
     for segment in segments where segment.lastIndex >= start {
-      if segment.times.latest < time {
+      if segment.statistics.latestTime < time {
         start = segment.lastIndex + 1
       } else if (try? skipBatches(of: segment, time, limit, &start, directory)) != true {
         break
@@ -69,7 +71,7 @@ package struct TimeSeek: Sendable {
     batches = batches[..<batches.partitioningIndex { $0.firstIndex > segment.lastIndex }]
     var isRestAfterLimit = false
     while let first = batches.first {
-      let isOrdered = segment.times.isOrdered
+      let isOrdered = segment.statistics.isOrdered
       let probe = isOrdered ? batches.startIndex + batches.count / 2 : batches.startIndex
       // The entries in a gap are unreadable. Only a later batch can show that they are earlier.
       guard isOrdered || first.firstIndex <= next else { return false }

@@ -214,7 +214,7 @@ extension DiskStep {
       .truncate(let name, to: _),
       .remove(let name), .rename(_, let name):
       name
-    case .sync, .makeDirectory, .syncDirectory, .copy, .close: nil
+    case .sync, .makeDirectory, .syncDirectory, .copy, .close, .perform: nil
     }
   }
 }

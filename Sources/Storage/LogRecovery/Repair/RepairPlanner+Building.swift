@@ -45,6 +45,8 @@ extension RepairPlanner {
     for link in chain.excluded { removeFromLog(link) }
     let previousTerm = term(before: kept.first, chain, records)
     state.segments = records
+    // A lost frame may have started an epoch.
+    state.epochs = EpochHistory()
     state.firstIndex = kept.first
     state.previousTerm = previousTerm
     state.isClosed = wasClosed && records.last == chain.links.last?.record

@@ -330,7 +330,9 @@ struct RepairPlanner {
       let link = try read(ChainLink(header: header, fileName: file.file.name))
       let isNewer = link.sequence > lastListedSequence && link.hasExpectedName
       if rebuildsManifest {
-        if isNewer { links.append(link) } else { orphans.append(link) }
+        // A replacement is numbered when it is started, and the log may roll before it is listed.
+        let mayBelong = isNewer || link.isReplacement && link.hasExpectedName
+        if mayBelong { links.append(link) } else { orphans.append(link) }
       } else if isNewer, let continuationIndex, header.firstIndex >= continuationIndex {
         links.append(link)
       }

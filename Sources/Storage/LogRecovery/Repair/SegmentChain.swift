@@ -37,6 +37,9 @@ struct ChainLink {
   /// copied by recovery or repair.
   var isOriginal: Bool { header.purpose == .roll || sequence != header.sequence }
 
+  /// Whether the segment took the place of earlier ones without ending the log.
+  var isReplacement: Bool { header.purpose.isReplacement && !isOriginal }
+
   /// Whether the file name matches the header. A segment received from a peer may have a different
   /// sequence number, but must have a footer.
   var hasExpectedName: Bool {
@@ -245,15 +248,16 @@ struct SegmentChain {
       return
     }
     if link.record == nil, !link.isOriginal, link.syncedOrdinal == 0, let scan = link.scan,
-      !scan.hasAppendedFrames,
+      !scan.hasAppendedFrames, link.isSealed || !link.isReplacement,
       scan.isContained(in: links.compactMap(\.scan), includingAfterBreaks: true), !links.isEmpty
     {
-      // This includes segments created by an interrupted repair.
+      // This includes segments created by an interrupted repair. A damaged replacement may have
+      // held the only copy of its unreadable entries.
       reasons.append("\(link.fileName) is a redundant copy of entries in other segments")
       excluded.append(link)
       return
     }
-    if link.header.purpose == .repaired, !link.isOriginal {
+    if link.isReplacement {
       return insert(link, through: link.footer?.lastIndex ?? link.extent.last)
     }
     while let last = links.last, last.firstIndex >= link.firstIndex {
@@ -266,8 +270,7 @@ struct SegmentChain {
     links.append(link)
   }
 
-  /// Inserts the replacement for a corrupt segment in the middle of the log, keeping the later
-  /// segments.
+  /// Inserts a repaired or repacked segment in the middle of the log, keeping the later segments.
   private mutating func insert(_ link: ChainLink, through last: LogIndex) {
     let start = links.partitioningIndex { $0.firstIndex >= link.firstIndex }
     let end = links.partitioningIndex { $0.firstIndex > max(last, link.firstIndex) }
@@ -395,7 +398,7 @@ struct SegmentChain {
   private func rangesOutsideLog(
     _ link: ChainLink, _ start: LogIndex, _ last: LogIndex, isCompacted: Bool
   ) -> [ClosedRange<LogIndex>] {
-    let later = links.filter { $0.sequence > link.sequence }.map(\.firstIndex)
+    let later = links.filter { $0.sequence > link.sequence && !$0.isReplacement }.map(\.firstIndex)
     let (lower, upper) = (link.firstIndex, min(link.extent.readable, (later.min() ?? .max) - 1))
     guard lower <= upper else { return [] }
     var ranges: [ClosedRange<LogIndex>] = []

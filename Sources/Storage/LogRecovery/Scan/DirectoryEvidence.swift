@@ -432,7 +432,8 @@ extension DirectoryEvidence {
       // log.
       content = .unreadable
     } else if header.purpose != .roll {
-      content = isRedundantCopy(scan) ? .redundantCopy : .orphan
+      content =
+        isRedundantCopy(scan) || !isFromPeer && isUnusedRepack(scan) ? .redundantCopy : .orphan
     } else if !isFromPeer, let last, header.previousIndex == last.end.index,
       header.sequence > last.header.sequence
     {
@@ -442,6 +443,33 @@ extension DirectoryEvidence {
     }
     return UnlistedFileEvidence(
       file: info, content: content, scan: scan, detail: detail, failure: failure)
+  }
+
+  /// Returns whether a crash left this repacked segment just before the edit that would have listed
+  /// it. Its sources are then still listed and present.
+  private func isUnusedRepack(_ scan: SegmentScan) -> Bool {
+    let sources = segments.filter {
+      $0.record.firstIndex <= scan.end.index
+        && $0.record.end?.index ?? .max >= scan.header.firstIndex
+    }
+    guard scan.header.purpose == .repacked, let end = sources.last?.record.end else { return false }
+    return end.index == scan.end.index && end.term == scan.end.term
+      && sources.allSatisfy {
+        $0.fileBytes != nil && $0.header == .valid && $0.record.sequence < scan.header.sequence
+          && ($0.footer != nil || $0.record.seal == nil)
+      }
+  }
+
+  /// The epochs of a standalone log, including those that only the active segment records.
+  package var epochs: EpochHistory {
+    guard let state = manifest?.state, !isClusterMember else { return EpochHistory() }
+    guard let active = state.active, let boot = state.boots.last else { return state.epochs }
+    var epochs = state.epochs
+    for (ordinal, index) in segments.last?.scan?.truncations ?? []
+    where ordinal > active.durableThrough {
+      epochs.begin(boot.epochID(frame: ordinal, of: active.uid), at: index + 1)
+    }
+    return epochs
   }
 
   /// Returns whether an unlisted segment is a copy that can be deleted without losing entries.

@@ -58,7 +58,7 @@ package struct ManifestReplay {
     switch change {
     case .identity where first != Self.none:
       throw FormatError(.inconsistent, "manifest identity is set after initialization")
-    case .identity, .opened, .logStart: try base.apply(change)
+    case .identity, .opened, .logStart, .epochs, .snapshotSaved: try base.apply(change)
     case .closed(let uid, let ordinal):
       guard last != Self.none, records[last].uid == uid else {
         throw FormatError(.inconsistent, "close record does not refer to the last segment")

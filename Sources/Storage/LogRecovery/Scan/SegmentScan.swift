@@ -208,6 +208,8 @@ package struct SegmentScan: Sendable {
   var framesAfterBreak: [FrameBoundary] = []
   /// Whether any frame, before or after a break, truncates the log.
   var containsTruncation = false
+  /// The frames in the valid prefix that truncate the log, and the last index that each keeps.
+  var truncations: [(ordinal: UInt32, index: LogIndex)] = []
 
   init(header: SegmentHeader, fileBytes: Int) {
     self.header = header
@@ -231,7 +233,7 @@ package struct SegmentScan: Sendable {
     return SegmentEnd(
       ordinal: ordinal, offset: frame?.end ?? Layout.segmentHeader, index: index,
       term: term(at: index), checksum: frame?.checksum ?? header.checksum,
-      termRuns: termRuns.filter { $0.firstIndex <= index }, times: end.times)
+      termRuns: termRuns.filter { $0.firstIndex <= index }, statistics: end.statistics)
   }
 
   /// Returns the term of `index`, which must be in this segment or immediately before it.

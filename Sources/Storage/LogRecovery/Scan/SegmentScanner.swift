@@ -251,7 +251,10 @@ struct SegmentScanner {
 
   private mutating func acceptInPrefix(_ frame: Frame, _ batch: Batch?, _ bytes: Bytes) {
     scan.durableOrdinal = max(scan.durableOrdinal, frame.durableOrdinal)
-    if let truncation = frame.truncateAfter { truncate(after: truncation) }
+    if let truncation = frame.truncateAfter {
+      truncate(after: truncation)
+      scan.truncations.append((frame.ordinal, truncation))
+    }
     if let batch, let rows = try? batch.rows() {
       let first = batch.header.firstIndex + LogIndex(frame.skip)
       scan.batches.append(
@@ -269,7 +272,7 @@ struct SegmentScanner {
         }
       }
       scan.end.index = batch.header.lastIndex
-      scan.end.times.add(batch.header.lastTime)
+      scan.end.statistics.add(batch.header)
     }
     scan.digest = CRC32C.extend(scan.digest, with: bytes.span)
     scan.frames.append(boundary(frame, batch))

@@ -14,6 +14,10 @@ public struct StableScan: Sendable {
   public let findings: [Finding]
   /// Whether a writer had the directory locked at the last check.
   public let isLive: Bool
+  private let retaining: RetainingDirectory?
+  /// For a live log, the directory through which the scanned segments stay readable even if the
+  /// writer repacks them.
+  package var retainingDirectory: (any StorageDirectory)? { retaining }
 
   /// The highest severity among the findings, or `clean` if there are none.
   public var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
@@ -38,6 +42,8 @@ public struct StableScan: Sendable {
     _ directory: any StorageDirectory, depth: ScanDepth = .recovery,
     progress: ProgressHandler? = nil, pause: () -> Void = {}
   ) throws {
+    let retaining = try directory.isLocked() ? RetainingDirectory(directory) : nil
+    let directory: any StorageDirectory = retaining ?? directory
     // The findings that appeared in every scan that started while a writer held the lock. The value
     // is nil until the first such scan.
     var confirmed: Set<FindingKey>?
@@ -47,14 +53,14 @@ public struct StableScan: Sendable {
         try DirectoryEvidence.collect(
           directory, depth: depth, isLive: wasLive, progress: progress))
       if diagnosis.findings.isEmpty {
-        self.init(diagnosis, [], isLive: wasLive)
+        self.init(diagnosis, [], isLive: wasLive, retaining)
         return
       }
       let isLive = try directory.isLocked()
       let didChange = try Self.hasChanged(diagnosis.evidence, directory)
       let isUnchanged = isLive == wasLive && !didChange
       if isUnchanged, !isLive {
-        self.init(diagnosis, diagnosis.findings, isLive: false)
+        self.init(diagnosis, diagnosis.findings, isLive: false, retaining)
         return
       }
       let hadLiveScan = confirmed != nil
@@ -71,17 +77,24 @@ public struct StableScan: Sendable {
       let confirmedFindings = confirmed.map { seen in
         Self.unexplainedFindings(diagnosis).filter { seen.contains(FindingKey($0)) }
       }
-      self.init(diagnosis, confirmedFindings ?? diagnosis.findings, isLive: isLive)
+      self.init(diagnosis, confirmedFindings ?? diagnosis.findings, isLive: isLive, retaining)
       return
     }
     preconditionFailure("unreachable: the last scan attempt always returns")
   }
 
-  private init(_ diagnosis: Diagnosis, _ findings: [Finding], isLive: Bool) {
+  private init(
+    _ diagnosis: Diagnosis, _ findings: [Finding], isLive: Bool, _ retaining: RetainingDirectory?
+  ) {
+    retaining?.finishScan(of: diagnosis.evidence.manifest?.state)
+    self.retaining = retaining
     self.diagnosis = diagnosis
     self.findings = findings
     self.isLive = isLive
   }
+
+  /// Closes the files of `retainingDirectory`, so that a long-lived reader does not hold their space.
+  package func closeRetainedFiles() { retaining?.finishScan(of: nil) }
 
   /// Returns whether a manifest or vote file has changed since `evidence` was collected.
   package static func hasChanged(

@@ -1,5 +1,6 @@
 import LogFormat
 import LogIO
+import LogRecovery
 
 /// The job in flight on the background lane, if any.
 enum BackgroundState {
@@ -28,6 +29,8 @@ indirect enum BackgroundWork {
   case quarantine(SegmentName)
   /// Writes the replacement for a corrupt segment.
   case writeReplacement(UID)
+  /// Advances a repack.
+  case repack(SegmentRepack)
   /// Deletes leftover temporary files.
   case deleteTemporaryFiles([String])
 }

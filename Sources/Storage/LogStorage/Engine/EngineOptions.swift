@@ -89,9 +89,17 @@ public struct EngineOptions: Sendable {
   /// that is larger.
   ///
   /// Actual disk usage can be higher. The quota does not limit the data that crash recovery copies
-  /// (at most one segment), the temporary file of a manifest rewrite or a repair, or the
+  /// (at most one segment), the temporary file of a manifest rewrite, repair or repack, or the
   /// `quarantine/` directory, which the log never empties.
   public var bytesMax: Int?
+  /// The padding that the log tolerates before it repacks segments. The default is 4 MiB.
+  ///
+  /// Each write takes at least 4 KiB. Repacking merges small batches in the background, so that the
+  /// entries of an idle log take at most 1.5 times the sum of their payloads and 24 bytes each, plus
+  /// this amount. Set it to `Int.max` to disable repacking.
+  public var paddingBytesMax: Int = 4 << 20
+  /// The time without writes after which the log counts as idle for repacking.
+  package var repackIdleDelay: Duration = .seconds(5)
   /// How long the log must be idle after a sync before it writes a sync marker. Must be positive.
   /// The default is 5 ms.
   ///
@@ -149,13 +157,14 @@ public struct EngineOptions: Sendable {
           + "between \(Self.segmentBytesMin) and \(Layout.segmentBytesMax)")
     }
     guard batchBytesMax >= 1, pendingBytesMax >= 1, manifestPreallocationBytes >= 0,
-      reserveBytes >= 0,
+      reserveBytes >= 0, paddingBytesMax >= 0,
       tailCacheBytesMax >= 0, syncMarkerDelay > .zero, watermarkInterval > .zero
     else {
       throw LogError(
         .invalidOptions,
         "batchBytesMax, pendingBytesMax, syncMarkerDelay and watermarkInterval must be positive; "
-          + "manifestPreallocationBytes, reserveBytes and tailCacheBytesMax must not be negative")
+          + "manifestPreallocationBytes, reserveBytes, paddingBytesMax and tailCacheBytesMax must not "
+          + "be negative")
     }
     if case .interval(let interval) = syncMode, interval <= .zero {
       throw LogError(

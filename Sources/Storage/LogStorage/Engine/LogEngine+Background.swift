@@ -23,9 +23,12 @@ extension LogEngine {
       return BackgroundTask(work: .writeReplacement(segment.record.uid), steps: segment.writeSteps)
     }
     if shouldCreateReserve { return reserve.creationTask }
-    guard headroom.needsCreation, !isClosing else { return nil }
-    let allowance = remainingQuota
-    return headroom.nextTask(allowance: allowance)
+    if headroom.needsCreation, !isClosing, case let allowance = remainingQuota,
+      let task = headroom.nextTask(allowance: allowance)
+    {
+      return task
+    }
+    return nextRepackTask()
   }
 
   // MARK: Preallocation
@@ -127,11 +130,13 @@ extension LogEngine {
       }
     case .deleteTemporaryFiles(let names):
       cleaner.didDelete(temporaryFiles: names)
+    case .repack(let repack): didRun(repack, nil, now: now)
     }
   }
 
   mutating func didFail(_ work: BackgroundWork, _ failure: StepFailure, now: Duration) {
     let error = failure.error
+    if case .repack(let repack) = work { return didRun(repack, error, now: now) }
     let cause = LogError(writing: error)
     if case .quarantine = work, error.hadNoEffect || cause.code == .diskFull {
       cleaner.didFailToQuarantine()
@@ -162,7 +167,7 @@ extension LogEngine {
     case .seal:
       sealer.didRunOutOfSpace()
     case .writeReplacement(let uid): discardReplacement(uid)
-    case .deleteSegments, .deleteTemporaryFiles, .quarantine, .watermark:
+    case .deleteSegments, .deleteTemporaryFiles, .quarantine, .watermark, .repack:
       poison(LogError(poisoning: error))
     }
   }
@@ -194,7 +199,7 @@ extension LogEngine {
     case .seal(let uid, _):
       guard error.isNotFound else { return false }
       sealer.didFindFileMissing(uid)
-    case .quarantine, .watermark: return false
+    case .quarantine, .watermark, .repack: return false
     }
     warnings.append(error)
     return true

@@ -7,13 +7,16 @@ extension LogEngine {
   mutating func didFinish(_ work: WriterWork, now: Duration) {
     // No frame may follow an edit that removes segments. The watermark then shows if the edit is lost.
     switch work {
-    case .truncateSegments, .reset, .compact: watermarkWriter.schedule(now)
+    case .truncateSegments, .reset, .compact, .flushManifest(_, _?): watermarkWriter.schedule(now)
     default: break
     }
     switch work {
     case .frame(let write, let tickets, let index, let syncs):
+      let ordinal = appender.end.ordinal + 1
       appender.commit(write)
+      repacker.didWrite(appender.density, at: now)
       if let lastRetained = write.truncateAfter {
+        epochs = epochsAfterTruncation(to: lastRetained, frame: ordinal, of: appender.record.uid)
         tailCache.truncate(after: lastRetained)
         truncationHistory.record(after: lastRetained)
       }
@@ -28,6 +31,7 @@ extension LogEngine {
       if case .always = options.syncMode { markerDeadline = now + options.syncMarkerDelay }
     case .marker(let write):
       appender.commit(write)
+      repacker.didWrite(appender.density, at: now)
       didSync(through: appender.end.ordinal)
     case .erase(let tickets, let cause):
       failQueuedWrites(cause, [tickets])
@@ -45,10 +49,13 @@ extension LogEngine {
       syncCount += 1
       endActiveSegment()
       if appender.isEnding { dropCompactedSegments() }
+      let willShrink = repacker.hasExcess && appender.density.isSparse
       activate(record)
+      if willShrink { allocator.limitGrowth(toLogOf: repacker.entryBytes) }
     case .truncateSegments(let record, let update, let index, let ticket):
       _ = queue.removeFirst()
       commitManifest(update)
+      epochs = manifest.epochs
       tailCache.truncate(after: index)
       truncationHistory.record(after: index)
       writeProgress.didTruncate(after: index)
@@ -59,6 +66,7 @@ extension LogEngine {
       resetTicket = nil
       commitManifest(update)
       terms = Self.terms(manifest, nil)
+      epochs = manifest.epochs
       manifestWriter.didResetLog()
       tailCache.truncate(after: 0)
       truncationHistory.record(after: 0)
@@ -69,10 +77,10 @@ extension LogEngine {
       _ = queue.removeFirst()
       didAdopt(record, update, now: now)
       writeProgress.didPersistRequests(through: ticket)
-    case .flushManifest(let update, let corruptUID):
-      let corrupt = manifest.segments.first { $0.uid == corruptUID }
+    case .flushManifest(let update, let replacement):
+      let old = manifest.segments.filter { replacement?.replaced.contains($0.uid) == true }
       commitManifest(update)
-      if let corrupt { didReplace(corrupt) }
+      if let replacement { didReplace(old, by: replacement.segment.record) }
     case .compact(let update, let index, let ticket):
       _ = queue.removeFirst()
       if resetTicket == ticket { resetTicket = nil }
@@ -127,14 +135,18 @@ extension LogEngine {
     let dropped = manifestWriter.commit(update)
     cleaner.delete(segments: dropped)
     sealer.didCommit(update.state)
+    repacker.didCommit(update.state)
     syncCount += 2
   }
 
-  /// Completes a segment replacement. The corrupt file will be quarantined, or deleted if the limit
-  /// on quarantined files has been reached.
-  private mutating func didReplace(_ corrupt: SegmentRecord) {
+  /// Completes a segment replacement. A corrupt file will be quarantined, or deleted if the limit on
+  /// quarantined files has been reached.
+  private mutating func didReplace(_ old: [SegmentRecord], by new: SegmentRecord) {
     pendingReplacement = nil
-    cleaner.quarantine(corrupt.name, replacedByEdit: manifestWriter.editNumber)
+    guard new.purpose == .repacked else {
+      return cleaner.quarantine(old[0].name, replacedByEdit: manifestWriter.editNumber)
+    }
+    repacker.freedBytes += old.reduce(-new.capacity) { $0 + $1.density!.fileBytes }
   }
 
   /// Records that the active segment is synced and ended, and schedules writing its footer.
@@ -148,12 +160,13 @@ extension LogEngine {
   mutating func activate(_ record: SegmentRecord) {
     appender = SegmentAppender(record: record, group: group)
     allocator.didActivate()
+    repacker.didActivateSegment()
     manifestWriter.dropSupersededSegments()
   }
 
   // MARK: Failure
 
-  mutating func didFail(_ work: WriterWork, _ failure: StepFailure) {
+  mutating func didFail(_ work: WriterWork, _ failure: StepFailure, now: Duration) {
     let (step, error) = (failure.step, failure.error)
     if let record = work.newSegment, let preallocated = allocator.preallocated, error.hadNoEffect,
       step.fileName == preallocated.name
@@ -170,7 +183,8 @@ extension LogEngine {
       source == replacement.segment.temporaryName,
       error.hadNoEffect || cause.code == .diskFull
     {
-      // The replacement was not renamed and is not in the manifest. Keep the corrupt segment.
+      // The replacement was not renamed and is not in the manifest. Keep the old segments.
+      repacker.postpone(replacement.replaced, at: now)
       return discardReplacement()
     }
     if case .rewriteVotes = work, error.hadNoEffect || error.isOutOfSpace, !error.isSyncFailure {

@@ -8,6 +8,7 @@ import LogRecovery
 extension LogEngine {
   mutating func nextWriterJob(now: Duration) -> DiskJob? {
     guard case .idle = writer else { return nil }
+    if repacker.advance(to: now) { needsSpaceRelease = true }
     if let erasure {
       self.erasure = nil
       return eraseJob(erasure.tickets, erasure.cause, frameOffsets: erasure.frameOffsets)
@@ -207,9 +208,9 @@ extension LogEngine {
     let record = makeSegmentRecord(
       firstIndex: appender.end.index + 1, previousTerm: appender.end.term,
       capacity: preallocated.bytes)
-    let update = manifestWriter.prepare([
-      .ended(appender.record.uid, appender.end, hasDiscardedTail: false), .added(record),
-    ])
+    let update = manifestWriter.prepare(
+      [.ended(appender.record.uid, appender.end, hasDiscardedTail: false), .added(record)],
+      epochs: epochs)
     // Sync the old segment first, because the edit declares all of its frames durable.
     var steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
     steps +=
@@ -256,7 +257,8 @@ extension LogEngine {
     let record = makeSegmentRecord(
       firstIndex: index + 1, previousTerm: term, capacity: preallocated.bytes)
     changes.append(.added(record))
-    let update = manifestWriter.prepare(changes)
+    let update = manifestWriter.prepare(
+      changes, epochs: epochsAfterTruncation(to: index, frame: 0, of: record.uid))
     return start(
       .truncateSegments(record, update, after: index, ticket),
       activationSteps(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps)
@@ -277,10 +279,17 @@ extension LogEngine {
       firstIndex: index + 1, previousTerm: term, capacity: preallocated.bytes)
     let update = manifestWriter.prepare(
       [.logStart(index + 1, previousTerm: term)] + manifest.segments.map { .dropped($0.uid) }
-        + [.added(record)])
+        + [.added(record)], epochs: epochsAfterTruncation(to: 0, frame: 0, of: record.uid))
     return start(
       .reset(record, update, ticket),
       activationSteps(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps)
+  }
+
+  /// Returns the epochs after a truncation in a frame, or in an edit that adds `segment`.
+  func epochsAfterTruncation(to index: LogIndex, frame: UInt32, of segment: UID) -> EpochHistory {
+    var epochs = epochs
+    if !isClusterMember { epochs.begin(boot.epochID(frame: frame, of: segment), at: index + 1) }
+    return epochs
   }
 
   private func hasWrittenEntry(_ index: LogIndex, term: Term) -> Bool {
@@ -329,19 +338,20 @@ extension LogEngine {
   /// to be recorded in the manifest.
   var needsManifestEdit: Bool {
     if case .approved? = pendingReplacement?.stage { return true }
-    return manifestWriter.hasPendingChanges
+    return manifestWriter.hasPendingChanges || repacker.hasReplacement && pendingReplacement == nil
   }
 
   /// Records finished seals, deletions and an approved segment replacement in the manifest.
   mutating func flushManifestJob() -> DiskJob? {
     guard needsManifestEdit else { return nil }
+    if pendingReplacement == nil { pendingReplacement = repacker.takeReplacement() }
     let replacement = validateApprovedReplacement()
     guard replacement != nil || manifestWriter.hasPendingChanges else { return nil }
     let update = manifestWriter.preparePendingChanges(with: replacement)
     // Rename the replacement file and sync the directory before the edit, so that a crash cannot
     // leave the manifest referring to a missing file.
     let renameSteps = replacement?.segment.renameSteps ?? []
-    return start(.flushManifest(update, replacement?.corruptUID), renameSteps + update.steps)
+    return start(.flushManifest(update, replacement), renameSteps + update.steps)
   }
 
   private mutating func compactJob(through index: LogIndex, _ ticket: Ticket) -> DiskJob? {
@@ -399,17 +409,18 @@ extension LogEngine {
     allocator.cancelRequest()
     discardReplacement()
     discardPreallocatedSegment()
+    // A node must stop quickly. A standalone log may never stay open long enough to finish a repack.
+    if isClusterMember, let file = repacker.cancel() { cleaner.delete(temporaryFile: file) }
     watermarkWriter.expedite()
     guard background.isIdle, !needsManifestEdit, !watermarkWriter.isDue, !sealer.hasWork,
-      !cleaner.hasWork
+      !cleaner.hasWork, !repacker.isBusy
     else {
       return nil
     }
     // Sync the segment first, because the edit declares all of its frames durable.
     let steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
-    let update = manifestWriter.prepare([
-      .closed(appender.record.uid, ordinal: appender.end.ordinal)
-    ])
+    let update = manifestWriter.prepare(
+      [.closed(appender.record.uid, ordinal: appender.end.ordinal)], epochs: epochs)
     return start(.close(update, ticket), steps + update.steps)
   }
 }

@@ -54,11 +54,14 @@ package struct LogEngine: ~Copyable {
   var hardStateStore: HardStateStore
   var appender: SegmentAppender
   package let boot: Boot
+  /// The epochs of the written entries of a standalone log.
+  package internal(set) var epochs: EpochHistory
 
   // The sources of background jobs.
   var allocator: SegmentAllocator
   var sealer = SegmentSealer()
   var cleaner = FileCleaner()
+  var repacker: Repacker
   var reserve: SpaceReserve
   var headroom = Headroom()
   var needsSpaceRelease = false
@@ -81,7 +84,7 @@ package struct LogEngine: ~Copyable {
   /// and then retries the rewrite.
   var interruptedWork: WriterWork?
   var background = BackgroundState.idle
-  /// The rebuilt segment that will replace a corrupt one.
+  /// The rebuilt segment that will replace a corrupt one, or a repacked one during its edit.
   var pendingReplacement: SegmentReplacement?
   /// The ticket of the pending `reset` request, if any.
   var resetTicket: Ticket?
@@ -117,6 +120,8 @@ package struct LogEngine: ~Copyable {
     hardStateStore = HardStateStore(opened)
     appender = SegmentAppender(opened.active, group: opened.manifest.group)
     boot = opened.boot
+    epochs = opened.manifest.epochs
+    repacker = Repacker(opened, options: options)
     watermarkWriter = WatermarkWriter(opened, interval: options.watermarkInterval)
     reserve = SpaceReserve(bytes: options.reserveBytes, existingBytes: opened.reserveBytes)
     allocator = SegmentAllocator(options: options, lastSequence: opened.lastSequence, seed: seed)
@@ -124,7 +129,7 @@ package struct LogEngine: ~Copyable {
     tailCache = TailCache(bytesMax: opened.isClusterMember ? 0 : options.tailCacheBytesMax)
     terms = Self.terms(opened.manifest, opened.active.end)
     let ends = opened.manifest.segments.compactMap(\.end) + [opened.active.end]
-    time = ends.last { $0.times.last > .epoch }?.times.last ?? .epoch
+    time = ends.map(\.statistics.lastTime).last { $0 > .epoch } ?? .epoch
     writeProgress = WriteProgress(
       durableThrough: max(opened.active.end.index, terms.firstIndex - 1))
     precondition(terms.lastIndex == writtenIndex, "term table does not end at the written index")
@@ -479,6 +484,15 @@ package struct LogEngine: ~Copyable {
     return ticket
   }
 
+  /// Queues the edit that marks a standalone log as having a snapshot. Returns `nil` if it is marked.
+  package mutating func recordSnapshot() throws(LogError) -> Ticket? {
+    guard !manifest.hasSavedSnapshot else { return nil }
+    let ticket = try sync()
+    // Pending edits precede all queued requests.
+    manifestWriter.recordSnapshot()
+    return ticket
+  }
+
   /// Queues a final request that syncs the log and records a clean shutdown in the manifest.
   ///
   /// Repeated calls return the same ticket.
@@ -540,15 +554,16 @@ package struct LogEngine: ~Copyable {
     case .writer:
       return !queue.isEmpty || needsManifestEdit || erasure != nil || interruptedWork != nil
         || reserve.needsRelease || hardStateStore.needsRewrite
+        || appender.isEnding && allocator.preallocated != nil
     case .background:
       guard background.isIdle else { return false }
       return cleaner.hasWork || allocator.hasRequest || sealer.hasWork || watermarkWriter.isDue
-        || (shouldCreateReserve && !isClosed)
+        || (shouldCreateReserve || repacker.hasWork) && !isClosed
     }
   }
 
   /// The time at which the driver must poll the writer lane to start a timed sync, write a sync
-  /// marker or update the watermark file.
+  /// marker, update the watermark file or repack segments.
   ///
   /// The value is `nil` if none of these is scheduled, if a writer job is in flight, or if the log
   /// is closed or poisoned.
@@ -557,8 +572,8 @@ package struct LogEngine: ~Copyable {
     // Ignore the marker deadline unless the queue is empty, because no marker is written while
     // requests are queued. Otherwise, while a request is blocked on the background lane, the driver
     // would keep seeing an expired deadline and poll in a busy loop.
-    return .earlier(
-      .earlier(syncDeadline, watermarkWriter.deadline), queue.isEmpty ? markerDeadline : nil)
+    let background = Duration.earlier(watermarkWriter.deadline, repacker.deadline)
+    return .earlier(.earlier(syncDeadline, background), queue.isEmpty ? markerDeadline : nil)
   }
 
   /// Reports the result of an in-flight job. `failure` is `nil` if every step succeeded.
@@ -568,7 +583,7 @@ package struct LogEngine: ~Copyable {
       writer = .idle
       // Ignore the result if the other lane poisoned the log while this job was running.
       guard poison == nil else { return }
-      if let failure { didFail(work, failure) } else { didFinish(work, now: now) }
+      if let failure { didFail(work, failure, now: now) } else { didFinish(work, now: now) }
     } else if case .busy(let job, let work) = background, job == id {
       background = .idle
       guard poison == nil else { return }

@@ -22,8 +22,11 @@ private struct PendingManifestChanges {
   var superseded: [UID] = []
   /// Whether a manifest file is damaged, so that the edit must replace both files.
   var needsRewrite = false
+  var hasSavedSnapshot = false
 
-  var isEmpty: Bool { sealed.isEmpty && deleted.isEmpty && superseded.isEmpty && !needsRewrite }
+  var isEmpty: Bool {
+    sealed.isEmpty && deleted.isEmpty && superseded.isEmpty && !needsRewrite && !hasSavedSnapshot
+  }
 
   mutating func subtract(_ other: Self) {
     let sealedUIDs = Set(other.sealed.map(\.uid))
@@ -31,6 +34,7 @@ private struct PendingManifestChanges {
     deleted.removeAll { other.deleted.contains($0) }
     superseded.removeAll { other.superseded.contains($0) }
     if other.needsRewrite { needsRewrite = false }
+    if other.hasSavedSnapshot { hasSavedSnapshot = false }
   }
 }
 
@@ -64,8 +68,12 @@ struct ManifestWriter: ~Copyable {
 
   /// Prepares an edit that applies `changes`. The update appends the edit to both manifest files,
   /// or rewrites the files if they are damaged or have too little space left.
-  func prepare(_ changes: [ManifestChange]) -> ManifestUpdate {
-    var state = state
+  ///
+  /// An edit that ends or closes the active segment must pass the `epochs`, because recovery will no
+  /// longer find them in that segment's frames.
+  func prepare(_ changes: [ManifestChange], epochs: EpochHistory? = nil) -> ManifestUpdate {
+    var (state, changes) = (state, changes)
+    if let epochs, epochs != state.epochs { changes.append(.epochs(epochs)) }
     for change in changes {
       do {
         try state.apply(change)
@@ -97,14 +105,17 @@ struct ManifestWriter: ~Copyable {
 
   /// Prepares one edit with all pending changes and, optionally, a segment replacement.
   func preparePendingChanges(with replacement: SegmentReplacement?) -> ManifestUpdate {
-    let live = Set(state.segments.map(\.uid))
+    var live = Set(state.segments.map(\.uid))
     var changes: [ManifestChange] = []
     for (uid, seal) in pending.sealed where live.contains(uid) {
       changes.append(.sealed(uid, seal))
     }
     if let replacement {
-      changes.append(.replaced(replacement.corruptUID, by: replacement.segment.record))
+      changes += replacement.replaced.dropLast().map { .dropped($0) }
+      changes.append(.replaced(replacement.replaced.last!, by: replacement.segment.record))
+      live.subtract(replacement.replaced)
     }
+    if pending.hasSavedSnapshot { changes.append(.snapshotSaved) }
     for uid in pending.superseded where live.contains(uid) { changes.append(.dropped(uid)) }
     for name in pending.deleted { changes.append(.deleted(name)) }
     var update = prepare(changes)
@@ -129,6 +140,8 @@ struct ManifestWriter: ~Copyable {
   var needsRewrite: Bool { pending.needsRewrite }
 
   mutating func requestRewrite() { pending.needsRewrite = true }
+
+  mutating func recordSnapshot() { pending.hasSavedSnapshot = true }
 
   mutating func recordSeal(_ seal: SegmentSeal, of uid: UID) { pending.sealed.append((uid, seal)) }
 

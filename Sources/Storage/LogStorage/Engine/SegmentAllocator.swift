@@ -85,6 +85,15 @@ struct SegmentAllocator: ~Copyable {
   /// Resets the size of the next segment to `initialSegmentBytes`.
   mutating func resetGrowth() { nextSegmentBytes = initialSegmentBytes }
 
+  /// The current size limit of a segment.
+  var bytesMax: Int { min(segmentBytesMax, bytesLimit) }
+
+  /// Keeps the next segment in proportion to a log that is small once its padding is removed.
+  mutating func limitGrowth(toLogOf bytes: Int) {
+    let limit = max(16 * initialSegmentBytes, Layout.roundUpToPage(bytes))
+    nextSegmentBytes = min(nextSegmentBytes, limit)
+  }
+
   /// Exempts the next segment from the quota, if it has the initial size.
   mutating func exemptNextSegment() { exemptBytes = initialSegmentBytes }
 
@@ -162,7 +171,7 @@ struct SegmentAllocator: ~Copyable {
   mutating func didActivate() {
     state = .idle
     exemptBytes = 0
-    nextSegmentBytes = min(segmentBytesMax, bytesLimit, nextSegmentBytes * 4)
+    nextSegmentBytes = min(bytesMax, nextSegmentBytes * 4)
   }
 
   // MARK: Numbering

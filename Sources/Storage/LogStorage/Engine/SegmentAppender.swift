@@ -94,6 +94,8 @@ struct SegmentAppender {
   /// Whether the segment contains no live entries.
   var isEmpty: Bool { end.index == record.previousIndex }
 
+  var density: SegmentDensity { SegmentDensity(from: record.firstIndex, to: end) }
+
   mutating func markTainted() { isTainted = true }
   mutating func markCorrupt() { isCorrupt = true }
 
@@ -133,10 +135,10 @@ struct SegmentAppender {
     var frame = nextFrame(
       .batch, after: end, truncateAfter: truncateAfter, manifestEdit: manifestEdit)
     frame.skip = Int(first - batch.firstIndex)
-    let time = batch.lastTime
+    let (count, bytes, time) = (batch.count, batch.rawBytes, batch.lastTime)
     let written = batch.framed(frame, seed: seed)
     var next = end.advanced(by: written.bytes, written.frame)
-    next.times.add(time)
+    next.statistics.add(entries: count, bytes: bytes, lastTime: time)
     if let truncateAfter { next.termRuns.removeAll { $0.firstIndex > truncateAfter } }
     // Most batches continue the current term run, which leaves the array unchanged.
     let isContinued = next.termRuns.last?.term == runs[0].term

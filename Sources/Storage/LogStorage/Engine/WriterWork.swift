@@ -31,8 +31,8 @@ indirect enum WriterWork {
   case adopt(SegmentRecord, ManifestUpdate, Ticket)
   /// Truncates to an index before the active segment and activates a new segment.
   case truncateSegments(SegmentRecord, ManifestUpdate, after: LogIndex, Ticket)
-  /// Records pending manifest changes. The UID identifies a corrupt segment that is being replaced.
-  case flushManifest(ManifestUpdate, UID?)
+  /// Records pending manifest changes, and possibly a replacement.
+  case flushManifest(ManifestUpdate, SegmentReplacement?)
   /// Advances the first index and drops the segments before it.
   case compact(ManifestUpdate, through: LogIndex, Ticket)
   /// Writes both vote files.

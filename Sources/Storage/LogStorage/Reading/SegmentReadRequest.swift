@@ -235,7 +235,7 @@ extension LogEngine {
     let segments = manifest.segments.map {
       let end = $0.end ?? appender.end
       return TimeSeek.Segment(
-        $0, lastIndex: end.index, times: end.times, batches: batches(of: $0.uid))
+        $0, lastIndex: end.index, statistics: end.statistics, batches: batches(of: $0.uid))
     }
     return TimeSeek(group: group, firstIndex: firstIndex, segments: segments)
   }

@@ -2,7 +2,7 @@ package import LogFormat
 import LogIO
 package import LogRecovery
 
-/// A rebuilt segment that will replace a corrupt segment.
+/// A new segment that will replace a corrupt segment or sparse ones.
 struct SegmentReplacement {
   enum Stage {
     /// The write of the new file is pending or in flight.
@@ -13,7 +13,8 @@ struct SegmentReplacement {
     case approved
   }
 
-  let corruptUID: UID
+  /// The old segments, in log order.
+  let replaced: [UID]
   let segment: RebuiltSegment
   var stage = Stage.writing
 }
@@ -96,17 +97,18 @@ extension LogEngine {
   /// only an ended segment can be repaired.
   package mutating func markActiveSegmentCorrupt() { appender.markCorrupt() }
 
-  /// Schedules writing the replacement for a corrupt segment. Only one replacement may be pending.
+  /// Schedules writing the replacement for a corrupt segment.
   ///
-  /// - Returns: `false` if the log would exceed its quota even without the corrupt file.
+  /// - Returns: `false` if another replacement is pending, or if the log would exceed its quota even
+  ///   without the corrupt file.
   package mutating func writeReplacement(_ segment: RebuiltSegment, for corruptUID: UID) -> Bool {
-    precondition(pendingReplacement == nil, "a segment replacement is already pending")
+    guard pendingReplacement == nil else { return false }
     // Count the corrupt file's space as free. Otherwise a log at its quota could be stuck, because
     // compaction may have to wait for this repair.
     let corrupt = manifest.segments.first { $0.uid == corruptUID }
     let freedBytes = corrupt.map { $0.seal?.size ?? $0.capacity } ?? 0
     guard segment.record.capacity - freedBytes <= max(remainingQuota, 0) else { return false }
-    pendingReplacement = SegmentReplacement(corruptUID: corruptUID, segment: segment)
+    pendingReplacement = SegmentReplacement(replaced: [corruptUID], segment: segment)
     return true
   }
 
@@ -140,17 +142,23 @@ extension LogEngine {
 
   /// Returns the approved replacement if it is still valid.
   ///
-  /// If the corrupt segment has been truncated or dropped since it was rebuilt, this discards the
+  /// If an old segment has been truncated or dropped since it was rebuilt, this discards the
   /// replacement and returns `nil`.
   mutating func validateApprovedReplacement() -> SegmentReplacement? {
     guard let replacement = pendingReplacement, case .approved = replacement.stage else {
       return nil
     }
-    let old = manifest.segments.first { $0.uid == replacement.corruptUID }
-    guard let end = old?.end, end.index == replacement.segment.record.end?.index else {
+    guard containsSegments(replacement.replaced, endingAt: replacement.segment.record.end?.index)
+    else {
       discardReplacement()
       return nil
     }
     return replacement
+  }
+
+  /// Returns whether all of these adjacent segments are still in the log, and still end at `index`.
+  func containsSegments(_ uids: [UID], endingAt index: LogIndex?) -> Bool {
+    let run = manifest.segments.drop { $0.uid != uids[0] }.prefix(uids.count)
+    return run.map(\.uid) == uids && run.last?.end?.index == index
   }
 }

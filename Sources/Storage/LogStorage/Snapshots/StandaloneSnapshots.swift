@@ -69,6 +69,25 @@ package final class StandaloneSnapshots: Sendable {
       findings: selector.findings)
   }
 
+  /// Returns a finding if the log has trimmed entries that only a snapshot held, and has no snapshot
+  /// files.
+  package static func missingSnapshot(
+    for manifest: ManifestState, in directory: any StorageDirectory
+  )
+    throws(LogError) -> Finding?
+  {
+    guard manifest.hasSavedSnapshot, manifest.firstIndex > 1 else { return nil }
+    let files = try LogError.wrapping { try directory.list() }
+    guard !files.contains(where: { SnapshotName($0.name) != nil }) else { return nil }
+    var finding = Finding(
+      deciding: .snapshot(isMissing: true), file: "snapshot-*", firstIndex: 1,
+      lastIndex: manifest.previousIndex,
+      detail: "these entries were trimmed, and the snapshot that covered them is missing")
+    finding.action =
+      "the log opens, but cannot load a snapshot or be trimmed until it has one again"
+    return finding
+  }
+
   /// Removes the file of an interrupted save. If a repair has left the log shorter than its
   /// snapshot, this method also resets the log, so that new entries never reuse covered indices.
   func recover() throws(LogError) {
@@ -78,11 +97,18 @@ package final class StandaloneSnapshots: Sendable {
     } catch {
       guard error.isNotFound else { throw LogError(error) }
     }
-    guard let newest, newest.index > driver.state.withLock({ $0.engine.lastIndex }) else { return }
+    guard let newest else { return }
+    try recordSnapshot()
+    guard newest.index > driver.state.withLock({ $0.engine.lastIndex }) else { return }
     reporter.report(resetTo: newest)
     try driver.performBlocking { engine throws(LogError) in
       try engine.reset(after: newest.index, term: newest.term)
     }
+  }
+
+  /// Records in the manifest that the log has a snapshot, so that the loss of all snapshots shows.
+  private func recordSnapshot() throws(LogError) {
+    try driver.performBlocking { engine throws(LogError) in try engine.recordSnapshot() ?? 0 }
   }
 
   // MARK: Protecting entries
@@ -97,7 +123,13 @@ package final class StandaloneSnapshots: Sendable {
   }
 
   /// Throws if a trim would leave a gap after the snapshot. The caller holds the driver's mutex.
-  func validateTrim(through index: LogIndex) throws(LogError) {
+  func validateTrim(through index: LogIndex, of manifest: ManifestState) throws(LogError) {
+    if manifest.hasSavedSnapshot, newest == nil, index >= manifest.firstIndex {
+      throw LogError(
+        .lost,
+        "cannot delete entry \(index): the log's snapshot is missing; put back the snapshot file, "
+          + "or save a new snapshot")
+    }
     guard let covered = state.withLock({ $0.newest?.index ?? $0.pending.min() }), index > covered
     else { return }
     throw LogError(
@@ -137,7 +169,12 @@ package final class StandaloneSnapshots: Sendable {
         remove(SnapshotWriter.temporaryFileName)
         throw classify(error, "save", name)
       }
-      do throws(LogError) { try compact(behind: name) } catch { throw error.withUnknownOutcome }
+      do throws(LogError) {
+        try recordSnapshot()
+        try compact(behind: name)
+      } catch {
+        throw error.withUnknownOutcome
+      }
     }
   }
 
@@ -145,9 +182,10 @@ package final class StandaloneSnapshots: Sendable {
   private func stage(
     _ name: SnapshotName, _ capture: StateCapture, _ cancellation: Cancellation
   ) throws {
-    let header = SnapshotHeader(
+    var header = SnapshotHeader(
       group: group, uid: state.withLock { UID(using: &$0.random) }, name: name,
       configurationIndex: 0, configuration: Bytes(), time: LogTime(milliseconds: wallClockNow()))
+    header.epochs = driver.state.withLock { $0.engine.epochs }.prefix(through: name.index)
     _ = try SnapshotWriter.write(capture, header: header, in: directory) {
       try cancellation.check()
     }

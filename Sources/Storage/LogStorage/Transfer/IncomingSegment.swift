@@ -15,7 +15,7 @@ package struct VerifiedSegment: Sendable {
   let header: SegmentHeader
   let end: SegmentEnd
 
-  package var lastTime: LogTime { end.times.last }
+  package var lastTime: LogTime { end.statistics.lastTime }
 
   /// Returns the manifest record for the segment under a local sequence number.
   func record(localSequence: UInt64) -> SegmentRecord {

@@ -68,7 +68,8 @@ struct Diff: ParsableCommand {
       case (.entry(let a), .entry(let b)):
         // Records that end with their own CRC32C all have the same checksum.
         if BatchRow(a) != BatchRow(b) || a.payload != b.payload {
-          try diff.addMismatch(index, BatchRow(a), BatchRow(b))
+          try diff.addMismatch(
+            index, BatchRow(a), BatchRow(b), isSamePayload: a.payload == b.payload)
         }
       case (.unreadable(let end), .entry), (.entry, .unreadable(let end)):
         let isLeft = if case .unreadable = a { true } else { false }
@@ -106,14 +107,17 @@ private struct DiffReport {
     return reportCount <= Self.reportsMax
   }
 
-  mutating func addMismatch(_ index: LogIndex, _ a: BatchRow, _ b: BatchRow) throws {
+  mutating func addMismatch(_ index: LogIndex, _ a: BatchRow, _ b: BatchRow, isSamePayload: Bool)
+    throws
+  {
     guard countDifference(1) else { return }
     try report.add("difference") { json in
       json.field("index", index)
       json.object("a", a.write)
       json.object("b", b.write)
     } text: {
-      ["entry \(index): A has \(a.summary), B has \(a == b ? "another payload" : b.summary)"]
+      let note = a.checksum == b.checksum && !isSamePayload ? ", and another payload" : ""
+      return ["entry \(index): A has \(a.summary), B has \(b.summary)\(note)"]
     }
   }
 

@@ -36,6 +36,7 @@ struct Follow: InspectCommand {
       Output.printDiagnostic(
         "\(options.path): \(finding); run `walinspect explain \(options.path)` for details")
     }
+    inspection.scan.closeRetainedFiles()
     var stream = EntryPoller(
       inspection.directory, from: from ?? view.lastIndex + 1, last: view.lastIndex,
       onWarning: Output.printDiagnostic)

@@ -86,7 +86,9 @@ extension Assessment {
 
   private var standaloneStep: NextStep {
     // A repair does not change snapshots.
-    let logFindings = findings.filter { $0.evidence != .snapshot(isMissing: false) }
+    let logFindings = findings.filter {
+      if case .snapshot = $0.evidence { false } else { true }
+    }
     let needsRepair = logFindings.contains {
       $0.verdict.preventsOpen || $0.verdict == .ambiguousTail || $0.verdict == .badFooter
     }
@@ -105,6 +107,9 @@ extension Assessment {
     }
     if status == .ioError { return NextStep("copy the directory to a healthy device") }
     if findings.isEmpty { return NextStep("none") }
+    if findings.contains(where: { $0.verdict == .snapshotLost }) {
+      return NextStep("put back the snapshot file, or have the application save a new snapshot")
+    }
     if logFindings.isEmpty { return NextStep("restart the application and save a new snapshot") }
     return inspection.isLive
       ? NextStep("restart the writer, which runs recovery")

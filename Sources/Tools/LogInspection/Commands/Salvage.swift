@@ -71,11 +71,13 @@ struct Salvage: InspectCommand {
     if !log.isNode, let manifest = log.manifest {
       do throws(LogError) {
         _ = try StandaloneSnapshots.select(for: manifest, in: log.directory)
-        return []
+        let missing = try StandaloneSnapshots.missingSnapshot(for: manifest, in: log.directory)
+        guard let missing else { return [] }
+        Output.printDiagnostic("\(missing)")
       } catch {
         Output.printDiagnostic(error.message)
-        return [Loss(1...log.firstIndex - 1)]
       }
+      return [Loss(1...log.firstIndex - 1)]
     }
     return try Assessment(log, isDeep: false).findings.compactMap { finding in
       guard finding.verdict == .snapshotLost, let first = finding.firstIndex else { return nil }

@@ -83,6 +83,17 @@ private struct LogSummary {
     }
   }
 
+  /// The space that repacking could free.
+  private var paddingBytes: Int {
+    log.segments.reduce(0) { bytes, segment in
+      let (record, end) = (segment.record, segment.record.end ?? segment.scan?.end)
+      let density = end.map { SegmentDensity(from: record.firstIndex, to: $0, seal: record.seal) }
+      return bytes + (density?.paddingBytes ?? 0)
+    }
+  }
+
+  private var repackedCount: Int { log.segments.count { $0.record.purpose == .repacked } }
+
   // MARK: JSON output
 
   func write(to json: inout JSONWriter) {
@@ -105,6 +116,8 @@ private struct LogSummary {
     json.object("bytes") { json in
       for (name, count) in diskUsage { json.field(name, count) }
     }
+    json.field("paddingBytes", paddingBytes)
+    json.field("repackedSegments", repackedCount)
     json.field("isLive", inspection.isLive)
     json.field("checked", isFullyChecked ? "everything" : "footers")
     json.field("segmentsNotRead", log.unscannedSegmentCount)
@@ -120,6 +133,10 @@ private struct LogSummary {
     json.objects("boots", manifest?.boots ?? []) { json, boot in
       json.field("counter", boot.counter)
       json.field("random", Hex.string(boot.random))
+    }
+    json.objects("epochs", inspection.evidence.epochs.epochs) { json, epoch in
+      json.field("id", Hex.string(epoch.id))
+      json.field("firstIndex", epoch.firstIndex)
     }
     if let vote = inspection.evidence.newestVote {
       json.object("hardState") { json in
@@ -173,6 +190,10 @@ private struct LogSummary {
       Line(name: "terms", value: termsLine),
       Line(name: "segments", value: segmentsLine),
       Line(name: "disk", value: diskLine),
+      Line(
+        name: "repacking",
+        value: "\(TextFormat.count(repackedCount, "segment", "segments")) repacked, "
+          + "\(TextFormat.bytes(paddingBytes)) of padding left"),
       Line(name: "checked", value: checkedLine),
       verdictLine,
     ]

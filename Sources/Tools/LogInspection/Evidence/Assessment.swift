@@ -44,6 +44,11 @@ struct Assessment {
       finding.action = action(for: finding)
       return finding
     }
+    if let manifest = inspection.manifest, !inspection.isNode,
+      let missing = try StandaloneSnapshots.missingSnapshot(for: manifest, in: inspection.directory)
+    {
+      findings.append(missing)
+    }
   }
 
   /// Plans the recovery. Returns false, and ignores the result, if a writer has opened the

@@ -89,7 +89,7 @@ struct DetachedSegment {
       end = SegmentEnd(
         ordinal: footer.lastOrdinal, offset: footer.offset, index: footer.lastIndex,
         term: footer.lastTerm, checksum: footer.lastChecksum, termRuns: footer.termRuns,
-        times: .unknown)
+        statistics: .unknown)
       seal = SegmentSeal(size: fileBytes, digest: footer.digest)
       return
     }
@@ -274,8 +274,8 @@ extension DetachedSegment {
     for segment in ordered where segment.header.group == ordered[0].header.group {
       if segment.isEmpty, !log.isEmpty { continue }
       let first = segment.header.firstIndex
-      // The replacement for a corrupt segment may be in the middle of the log.
-      let last = segment.header.purpose == .repaired ? max(first, segment.readableEnd.index) : .max
+      // A repaired or repacked segment may be in the middle of the log.
+      let last = segment.header.purpose.isReplacement ? max(first, segment.readableEnd.index) : .max
       log.removeAll { (first...last).contains($0.header.firstIndex) }
       log.insert(segment, at: log.partitioningIndex { $0.header.firstIndex > first })
     }

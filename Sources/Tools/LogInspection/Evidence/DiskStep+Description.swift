@@ -21,6 +21,7 @@ extension DiskStep {
     case .copy(let from, let offset, let to):
       offset == 0 ? "copy \(from) to \(to)" : "copy \(from), starting at byte \(offset), to \(to)"
     case .close(let name): "close \(name)"
+    case .perform: "read files"
     }
   }
 
@@ -37,6 +38,7 @@ extension DiskStep {
     case .syncDirectory: "syncDirectory"
     case .copy: "copy"
     case .close: "close"
+    case .perform: "read"
     }
   }
 }

@@ -21,7 +21,7 @@ struct Inspection {
   /// The path given on the command line.
   let path: String
   let directory: any StorageDirectory
-  private let scan: StableScan
+  let scan: StableScan
   var diagnosis: Diagnosis { scan.diagnosis }
   /// The findings that `StableScan` confirmed. Each refers to its file by the name on disk.
   ///
@@ -89,7 +89,6 @@ struct Inspection {
     onDiskNames: [String: String] = [:], depth: ScanDepth, label: String
   ) throws {
     self.path = path
-    self.directory = directory
     self.isDetached = isDetached
     self.isReconstructed = isReconstructed
     self.onDiskNames = onDiskNames
@@ -98,6 +97,7 @@ struct Inspection {
       directory, depth: depth, progress: { done, total in progress.show(done, of: total) },
       pause: { Pause.milliseconds(20) })
     self.scan = scan
+    self.directory = scan.retainingDirectory ?? directory
     isLive = scan.isLive
     let scanFindings = scan.findings.map { finding in
       var finding = finding
@@ -264,6 +264,7 @@ extension Inspection {
   /// Returns a view for reading entries. Throws if the manifest is lost or unreadable.
   func view() throws -> LogView {
     guard let view = LogView(scan, in: directory) else {
+      try requireSupportedFormat()
       if let readError = findings.first(where: { $0.verdict == .inputOutput }) {
         throw CommandFailure(.ioError, "\(path): \(readError)")
       }
@@ -281,13 +282,17 @@ extension Inspection {
   /// - Throws: `CommandFailure` if the manifest is unusable and the log cannot be reconstructed.
   func requireReadable() throws -> Inspection {
     guard manifest == nil || diagnosis.isManifestUnreadable else { return self }
-    let unsupported = findings.filter { $0.verdict == .unsupported }
-    if let finding = unsupported.first { throw CommandFailure(.refused, "\(path): \(finding)") }
+    try requireSupportedFormat()
     guard !reconstruction.isEmpty else {
       throw CommandFailure(.lost, "\(path): no segment has a readable header")
     }
     warnIfReconstructed()
     return effective
+  }
+
+  private func requireSupportedFormat() throws {
+    guard let finding = findings.first(where: { $0.verdict == .unsupported }) else { return }
+    throw CommandFailure(.refused, "\(path): \(finding)")
   }
 
   /// Prints a warning to standard error if the log was reconstructed from segment headers.

@@ -65,7 +65,7 @@ extension Inspection {
           "\(entries), repaired from peers; the corrupt original stays in quarantine/ until you "
           + "delete it"
       case .transferred: detail = "transferred unmodified from another node"
-      case .roll, .copyForward, .rebuilt: return nil
+      case .roll, .copyForward, .rebuilt, .repacked: return nil
       }
       return InspectionNote(file: fileName(segment.record), offset: 0, detail: detail)
     }

@@ -333,6 +333,9 @@ final class Cluster {
       send(packet)
     case .sendChunk(let envelope, let file): sendChunk(envelope, file, member)
     case .execute(let lane, let job):
+      if case .remove? = job.steps.first, member.node.storage.repackedBytes > 0 {
+        report.reach(.segmentsRepacked)
+      }
       member.beginJob(lane, job)
       scheduleDiskStep(lane, of: member)
     case .fetch(let fetch, let source, let bytesMax):

@@ -9,6 +9,7 @@ package enum CoveragePoint: String, SimulationEvent, CaseIterable {
   case snapshotUnavailable = "snapshot unavailable during transfer"
   case transferResumed = "file transfer resumed"
   case segmentReceived = "sealed segment received"
+  case segmentsRepacked = "repacked segments deleted"
   case corruptSnapshotSkipped = "corrupt snapshot skipped at startup"
   case unknownOutcome = "request ended with unknown outcome"
   case overloaded = "proposal rejected due to overload"

@@ -186,7 +186,8 @@ package struct ReaderOracle {
         guard let objector else { continue }
         throw SimulationFailure(
           description:
-            "\(reader) returns entry \(index) of term \(term), but \(objector) disagrees")
+            "\(reader) returns entry \(index) of term \(term), but \(objector) disagrees"
+            + (other.entry == entry ? "" : " (term \(other.entry.position.term))"))
       }
     }
   }

@@ -84,7 +84,8 @@ package struct FlipExplorer {
   /// In the active segment, a page that contains a sector of zeros is not copied. Overwriting the
   /// last batch with such a page is indistinguishable from a torn write.
   package mutating func misdirectAll() {
-    let active = image.files.lastIndex { SegmentName($0.name) != nil }
+    let manifest = try? SimulatedDisk(image.state).diagnose().evidence.manifest
+    let active = image.files.firstIndex { $0.name == manifest?.state.active?.fileName }
     for (i, file) in image.files.enumerated() where SegmentName(file.name) != nil {
       let count = file.content.count / Layout.page
       for source in 0..<count where i != active || !hasZeroSector(file, source) {

@@ -81,6 +81,8 @@ final class StorageDriver {
   private var lastTruncation: Ticket = 0
   /// The number of compactions submitted before an earlier truncation was written.
   private(set) var compactionsDuringTruncation = 0
+  /// The number of repacked segments that have replaced their sources.
+  private(set) var repacks = 0
   /// Whether faults are injected, so that requests may fail and the log may become poisoned.
   var expectsFailures = false
   /// Whether each request finishes its disk I/O before the next request is submitted.
@@ -411,7 +413,9 @@ final class StorageDriver {
 
   private func step(_ lane: Lane) throws(SimulationFailure) {
     guard let result = lane == .writer ? writer.step() : background.step() else { return }
+    let repackedBytes = engine!.engine.repackedBytes
     engine!.engine.completed(result.id, result.failure, now: now)
+    if engine!.engine.repackedBytes > repackedBytes { repacks += 1 }
     try handleFailures()
     isPoisoned = engine!.engine.poison != nil
     acknowledge()

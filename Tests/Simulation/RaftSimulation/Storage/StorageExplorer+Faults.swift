@@ -30,6 +30,7 @@ extension StorageExplorer {
     do {
       let driver = makeDriver(baseline, options, seed: seed, runsSerially: runsSerially)
       for operation in operations { try driver.perform(operation) }
+      report.repacks += driver.repacks
     } catch {
       fail(error, operations, "without a fault")
       return

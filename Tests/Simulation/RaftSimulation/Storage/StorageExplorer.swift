@@ -17,6 +17,8 @@ package struct StorageReport: Sendable {
   package var imagesDuringRecovery = 0
   /// The number of compactions submitted before an earlier truncation was written.
   package var compactionsDuringTruncation = 0
+  /// The number of completed repacks in runs without faults.
+  package var repacks = 0
   /// The number of injected I/O faults.
   package var faults = 0
   /// The number of images from a power loss after an I/O fault or a run with limited space.
@@ -39,6 +41,7 @@ package struct StorageReport: Sendable {
     imageHashes.formUnion(other.imageHashes)
     imagesDuringRecovery += other.imagesDuringRecovery
     compactionsDuringTruncation += other.compactionsDuringTruncation
+    repacks += other.repacks
     faults += other.faults
     faultImages += other.faultImages
     outOfSpaceFailures += other.outOfSpaceFailures
@@ -140,6 +143,10 @@ package final class StorageExplorer {
       case 1: .interval(.milliseconds(20))
       default: .always
       }
+    var peek = random
+    if peek.next() >> 63 == 0 {
+      (options.paddingBytesMax, options.repackIdleDelay) = (0, .milliseconds(40))
+    }
     return options
   }
 
@@ -167,6 +174,7 @@ package final class StorageExplorer {
       return
     }
     report.compactionsDuringTruncation += driver.compactionsDuringTruncation
+    report.repacks += driver.repacks
     for point in recorder.points where point.origin == .close || shouldTestCrashPoint() {
       exploreCrash(point.state, point.expectation, point.origin)
     }

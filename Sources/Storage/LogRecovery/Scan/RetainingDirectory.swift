@@ -1,0 +1,81 @@
+import LogFormat
+import LogIO
+import Synchronization
+
+/// Keeps the newest segments of a live log open, so that a reader in another process can finish with
+/// them after the writer has repacked and deleted them.
+final class RetainingDirectory: StorageDirectory {
+  private struct State {
+    var files: [SegmentName: any StorageFile] = [:]
+    /// Whether the scan is still running, so that any segment may be needed.
+    var isScanning = true
+  }
+
+  private static let filesMax = 64
+
+  private let base: any StorageDirectory
+  private let state = Mutex(State())
+
+  init(_ base: any StorageDirectory) { self.base = base }
+
+  /// Closes the files that the writer will not repack, so that compaction can free their space.
+  func finishScan(of manifest: ManifestState?) {
+    var candidates: Set<SegmentName> = []
+    for segment in manifest?.segments ?? []
+    where segment.density?.isSparse != false || segment.purpose == .repacked {
+      candidates.insert(segment.name)
+    }
+    state.withLock { state in
+      state.files = state.files.filter { candidates.contains($0.key) }
+      state.isScanning = false
+    }
+  }
+
+  func list() throws(StorageError) -> [FileInfo] {
+    let files = try base.list()
+    guard state.withLock({ $0.isScanning }) else { return files }
+    // A long scan reaches the newest segments last.
+    let names = files.filter(\.isRegular).compactMap { SegmentName($0.name) }
+    for name in names.sorted(by: { $0.sequence < $1.sequence }).suffix(Self.filesMax) {
+      _ = try? open(name.description, .read)
+    }
+    return files
+  }
+
+  func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
+    guard access == .read, let segment = SegmentName(name) else {
+      return try base.open(name, access)
+    }
+    do {
+      let file = try base.open(name, access)
+      state.withLock { state in
+        guard state.isScanning else { return }
+        state.files[segment] = file
+        guard state.files.count > Self.filesMax else { return }
+        state.files[state.files.keys.min { $0.sequence < $1.sequence }!] = nil
+      }
+      return file
+    } catch {
+      guard error.isNotFound, let file = state.withLock({ $0.files[segment] }), wasRepacked(segment)
+      else { throw error }
+      return file
+    }
+  }
+
+  /// Returns `false` if the file was instead compacted, truncated or lost, which readers report.
+  private func wasRepacked(_ name: SegmentName) -> Bool {
+    let copies = ManifestHeader.names.compactMap { try? ManifestCopy.read($0, in: base).scan }
+    let segments = copies.max { $0.lastEditNumber < $1.lastEditNumber }?.state.segments ?? []
+    return !segments.contains { $0.name == name }
+      && segments.contains { $0.purpose == .repacked && $0.end?.index ?? 0 >= name.firstIndex }
+  }
+
+  var path: String { base.path }
+  var freeBytes: UInt64 { base.freeBytes }
+  func rename(_ from: String, to: String) throws(StorageError) { try base.rename(from, to: to) }
+  func remove(_ name: String) throws(StorageError) { try base.remove(name) }
+  func makeDirectory(_ name: String) throws(StorageError) { try base.makeDirectory(name) }
+  func sync(_ subdirectory: String?) throws(StorageError) { try base.sync(subdirectory) }
+  func lock() throws(StorageError) -> any DirectoryLock { try base.lock() }
+  func isLocked() throws(StorageError) -> Bool { try base.isLocked() }
+}

@@ -1,0 +1,66 @@
+package import LogFormat
+import LogIO
+import LogRecovery
+
+// Connects the `Repacker` to the other components.
+extension LogEngine {
+  /// The space that repacking could free, in bytes.
+  package var paddingBytes: Int { repacker.paddingBytes }
+  /// The space that repacking has freed since the log was opened, in bytes.
+  package var repackedBytes: Int { repacker.freedBytes }
+
+  /// Returns the `SegmentDensity.entryBytes` of a segment, which may be the active one.
+  package func entryBytes(of segment: SegmentRecord) -> Int {
+    (segment.density ?? appender.density).entryBytes
+  }
+
+  /// Lets a cluster member repack the entries through `committed`. Those through `released` are
+  /// expected to be compacted soon, and are repacked only if the log becomes idle first.
+  package mutating func limitRepacking(through committed: LogIndex, released: LogIndex) {
+    repacker.limits = .init(
+      committed: committed, released: released, freeBytes: repacker.limits.freeBytes)
+  }
+
+  /// Limits the disk space that a repack may use before it frees any.
+  package mutating func limitRepacking(toBytes bytes: Int) { repacker.limits.freeBytes = bytes }
+
+  /// Returns the segment that a repack has found to be damaged since the last call, if any.
+  package mutating func takeDamagedSegment() -> SegmentRecord? { repacker.damaged.take() }
+
+  mutating func nextRepackTask() -> BackgroundTask? {
+    if let repack = repacker.repack, !isCurrent(repack), let file = repacker.cancel() {
+      cleaner.delete(temporaryFile: file)
+      return cleaner.nextTask()
+    }
+    guard repacker.wantsPlan else { return repacker.nextTask() }
+    let state = manifestWriter.state
+    let sources = repacker.plan(
+      state, compacted: max(compactingThrough, state.previousIndex),
+      segmentBytes: allocator.bytesMax)
+    guard let sources, !isClosing else { return nil }
+    // Leave out the compacted entries, unless that would leave a gap after an earlier segment.
+    let first = sources[0]
+    let isAtStart = first.uid == state.segments[0].uid
+    let header = allocator.makeHeader(
+      purpose: .repacked, firstIndex: isAtStart ? state.firstIndex : first.firstIndex,
+      previousTerm: isAtStart ? state.previousTerm : first.previousTerm, in: state)
+    repacker.begin(SegmentRepack(sources, to: header, compression: options.compression))
+    return repacker.nextTask()
+  }
+
+  /// Handles the result of a job. Only the new file is at stake, so the log survives any failure
+  /// but that of a sync.
+  mutating func didRun(_ repack: SegmentRepack, _ error: StorageError?, now: Duration) {
+    if let error, error.isSyncFailure { return poison(LogError(poisoning: error)) }
+    guard repacker.repack === repack, isCurrent(repack) else { return }
+    if let error { warnings.append(error) }
+    if repacker.didRun(succeeded: error == nil, at: now) {
+      cleaner.delete(temporaryFile: repack.temporaryName)
+    }
+  }
+
+  /// Returns `false` if the sources have been compacted, truncated or replaced since it began.
+  private func isCurrent(_ repack: SegmentRepack) -> Bool {
+    containsSegments(repack.sources.map(\.uid), endingAt: repack.sources.last?.end?.index)
+  }
+}

@@ -1,0 +1,115 @@
+import LogFormat
+import LogIO
+import LogRecovery
+import LogStorage
+import RaftLog
+import TestSupport
+import Testing
+
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
+/// Opens the directories that applications of format version 2 wrote. See the README of the golden
+/// files in `LogStorageTests`.
+@Suite struct GoldenApplicationTests {
+  private static let root = URL(filePath: #filePath).deletingLastPathComponent()
+    .appending(path: "Golden/version-2").path
+  private static let outputPath = ProcessInfo.processInfo.environment["RAFTLOG_WRITE_GOLDEN"]
+
+  private let scratch = TemporaryDirectory()
+
+  private static var options: EngineOptions {
+    var options = EngineOptions()
+    (options.segmentBytes, options.initialSegmentBytes) = (64 << 10, 32 << 10)
+    (options.reserveBytes, options.manifestPreallocationBytes) = (0, 1 << 10)
+    options.paddingBytesMax = 0
+    return options
+  }
+
+  private func copy(_ name: String) throws -> String {
+    let path = "\(scratch.path)/\(name)"
+    try FileManager.default.copyItem(atPath: "\(Self.root)/\(name)", toPath: path)
+    return path
+  }
+
+  private func node(at path: String) -> ReplicatedStateMachine<Sum> {
+    var configuration = NodeConfiguration.forTests(path)
+    configuration.options.engine = Self.options
+    return Sum.node(configuration)
+  }
+
+  private func withLog(at path: String, _ body: (TypedLog<Int>) async throws -> Void) async throws {
+    var options = LogOptions()
+    options.engine = Self.options
+    let log = TypedLog(try SegmentedLog.open(path, options: options), codec: .json(Int.self))
+    try await body(log)
+    try await log.base.close()
+  }
+
+  private func newestSnapshot(in path: String) throws -> SnapshotHeader {
+    let directory = try POSIXDirectory(path: path)
+    let name = try #require(try directory.list().compactMap { SnapshotName($0.name) }.max())
+    return try SnapshotContent(name.description, in: directory).header
+  }
+
+  @Test func standaloneLogLoadsItsSnapshotAndRepackedEntries() async throws {
+    let path = try copy("standalone")
+    let evidence = try DirectoryEvidence.collect(POSIXDirectory(path: path), depth: .full)
+    #expect(evidence.segments.contains { $0.record.purpose == .repacked })
+    #expect(evidence.epochs.epochs.map(\.firstIndex) == [1, 21, 39])
+    #expect(try newestSnapshot(in: path).epochs == evidence.epochs.prefix(through: 30))
+    try await withLog(at: path) { log in
+      #expect(try await log.loadSnapshot(as: [Int].self) == Array(1...30))
+      try await log.append(61)
+      let values = try await log.entries(from: .afterSnapshot).reduce(into: []) {
+        $0.append($1.value)
+      }
+      #expect(values == Array(31...61))
+    }
+  }
+
+  @Test func embeddedNodeKeepsItsStateKeysAndEpochs() async throws {
+    let path = try copy("embedded")
+    let old = try newestSnapshot(in: path).epochs
+    let node = node(at: path)
+    try await node.withRunning {
+      #expect(try await node.read(\.value) == 111)
+      #expect(try await node.perform(1, idempotencyKey: "in the snapshot") == 1)
+      #expect(try await node.perform(100, idempotencyKey: "after the snapshot") == 111)
+      #expect(try await node.perform(1000) == 1111)
+      _ = try await node.takeSnapshot()
+    }
+    let new = try newestSnapshot(in: path).epochs.epochs
+    #expect(old.epochs.count == 2 && new.starts(with: old.epochs))
+    #expect(Set(new.map(\.id)).count == 3)
+  }
+
+  @Test(.enabled(if: outputPath != nil)) func writeGoldenApplications() async throws {
+    let (standalone, embedded) = ("\(scratch.path)/standalone", "\(scratch.path)/embedded")
+    try await withLog(at: standalone) { for value in 1...20 { try await $0.append(value) } }
+    try await withLog(at: standalone) { log in
+      for value in 21...40 { try await log.append(value) }
+      try await log.base.truncate(after: 38)
+      for value in 39...60 { try await log.append(value) }
+      try await log.saveSnapshot(Array(1...30), through: 30)
+      try await log.trim(before: 31)
+    }
+    let (first, second) = (node(at: embedded), node(at: embedded))
+    try await first.withRunning {
+      _ = try await first.perform(1, idempotencyKey: "in the snapshot")
+    }
+    try await second.withRunning {
+      try await second.perform(10)
+      _ = try await second.takeSnapshot()
+      try await second.perform(100, idempotencyKey: "after the snapshot")
+    }
+    for name in ["standalone", "embedded"] {
+      try FileManager.default.removeItem(atPath: "\(scratch.path)/\(name)/LOCK")
+      try FileManager.default.copyItem(
+        atPath: "\(scratch.path)/\(name)", toPath: "\(Self.outputPath!)/\(name)")
+    }
+  }
+}
