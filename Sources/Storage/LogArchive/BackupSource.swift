@@ -29,7 +29,7 @@ struct BackupSource {
     if let doubt = try scan.confirmed.doubts(in: directory).first {
       throw LogError(.corrupt, "\(directory.path): \(doubt); run `walinspect explain`")
     }
-    guard let view = LogView(scan, in: directory) else {
+    guard let view = LogView(scan) else {
       throw LogError(
         .corrupt, "\(directory.path) has no readable manifest; run `walinspect verify`")
     }

@@ -458,11 +458,12 @@ public final class SegmentedLog: Sendable {
   /// - Parameter index: The index of the first entry to keep. An index up to `firstIndex` has no
   ///   effect.
   /// - Throws: `LogError` with `outOfRange` if `index` is greater than `appendedIndex + 1`, or if
-  ///   the log has a snapshot that does not cover the deleted entries; or with `lost` if it has lost
-  ///   all of its snapshots.
+  ///   the log has a snapshot that does not cover the deleted entries; or with `lost` if its newest
+  ///   snapshot is missing.
   public func trim(before index: LogIndex) async throws(LogError) {
     let last = max(index, 1) - 1
     if last > durableIndex { try await sync() }
+    if last >= firstIndex { try snapshots.requireNewestFile() }
     try await perform { engine throws(LogError) in
       try snapshots.validateTrim(through: last, of: engine.manifest)
       return try engine.compact(through: last)

@@ -56,7 +56,7 @@ struct Read: RaftlogCommand {
       let advice = finding.verdict.severity >= .corrupt ? advice : ""
       StandardError.line("raftlog: \(data.path): \(finding)\(advice)")
     }
-    guard let view = LogView(scan, in: directory) else {
+    guard let view = LogView(scan) else {
       if let readError = scan.findings.first(where: { $0.verdict == .inputOutput }) {
         throw CommandFailure(.ioError, "\(data.path): \(readError); \(readError.verdict.action)")
       }
@@ -152,7 +152,7 @@ struct Read: RaftlogCommand {
     at next: LogIndex, replacing error: LogError, _ directory: POSIXDirectory
   ) throws -> LogError? {
     guard error.storageError?.isNotFound == true,
-      let first = LogView(try scanDirectory(directory), in: directory)?.firstIndex, first > next
+      let first = LogView(try scanDirectory(directory))?.firstIndex, first > next
     else { return nil }
     return LogError(
       .trimmed,

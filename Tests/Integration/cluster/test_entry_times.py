@@ -20,7 +20,8 @@ def test_leader_with_a_wrong_clock_does_not_move_the_time(cluster, error):
     wrong.start(env=wrong_clock(error))
     cluster.wait_until_ready()
     cluster.wait_until(lambda: right.try_call("SET", "long", "v", "EX", 3600), "a write")
-    cluster.wait_until(lambda: right.try_call("XRETENTION", "SET", "s", "MKSTREAM", "MAXAGE", 3600), "a write")
+    policy = "XRETENTION", "SET", "s", "MKSTREAM", "MAXAGE", 3600
+    cluster.wait_until(lambda: right.try_call(*policy), "a write")
     ids = []
 
     def write_as_leader():
@@ -54,3 +55,20 @@ def test_leader_with_a_wrong_clock_does_not_move_the_time(cluster, error):
     times = [datetime.fromisoformat(e["time"].replace("Z", "+00:00")).timestamp() for e in entries]
     assert times == sorted(times)
     assert start - 1 < times[0] and times[-1] < time.time() + 1
+
+
+@pytest.mark.linux
+@pytest.mark.extended
+def test_restarted_node_with_a_slow_clock_takes_the_time_from_its_peer(cluster):
+    cluster.start()
+    slow, right, third = cluster
+    third.kill()
+    # Either node may win the election.
+    for _ in range(5):
+        cluster.wait_until(lambda: right.try_call("SET", "k", "v"), "a write")
+        slow.kill()
+        time.sleep(3)
+        restart = time.time()
+        slow.start(env=wrong_clock(-MONTH))
+        added = cluster.wait_until(lambda: slow.try_call("XADD", "s", "*", "f", "v"), "a write")
+        assert int(added.split("-")[0]) / 1000 > restart - 1

@@ -100,7 +100,8 @@ def test_data_of_a_development_build_is_refused_and_unchanged(node, name):
     shutil.unpack_archive(GOLDEN / "format-1" / f"{name}.zip", "old")
 
     def files():
-        return {p: p.read_bytes() for p in Path("old").rglob("*") if p.is_file() and p.name != "LOCK"}
+        paths = Path("old").rglob("*")
+        return {p: p.read_bytes() for p in paths if p.is_file() and p.name != "LOCK"}
 
     before = files()
     commands = ["walinspect verify old", "walinspect dump old"]

@@ -270,7 +270,7 @@ import Testing
       })
     #expect(log.segment.lastIndex > 6)
     #expect(scan.findings.map(\.verdict) == [.corruptBatch])
-    let view = try #require(LogView(scan, in: disk))
+    let view = try #require(LogView(scan))
     #expect(throws: LogError.self) { try view.replay { _ in true } }
   }
 

@@ -54,7 +54,7 @@ import Testing
     }
 
     func view() throws -> LogView {
-      try #require(LogView(try StableScan(fixture.disk, depth: .full), in: fixture.disk))
+      try #require(LogView(try StableScan(fixture.disk, depth: .full)))
     }
 
     func expectEntries(in view: LogView) throws {
@@ -177,10 +177,25 @@ import Testing
     try log.expectEntries(in: log.view())
   }
 
-  @Test func viewOfALiveLogOutlastsARepack() throws {
+  @Test func truncatedEntriesNeverCountAsRetained() throws {
     let log = try Log()
-    let lock = try log.fixture.disk.lock()
-    defer { lock.release() }
+    try log.append(20, bytes: 8000)
+    try log.append(30, bytes: 1)
+    try log.truncate(after: 49)
+    try log.append(1, bytes: 60_000)
+    try log.truncate(after: 49)
+    try log.fixture.runUntilIdle()
+    let actual = log.entries.reduce(0) { $0 + $1.payload.count + 24 }
+    func counted() -> Int { log.segments.reduce(0) { $0 + log.fixture.engine.entryBytes(of: $1) } }
+    #expect(counted() <= actual)
+    try log.idle()
+    #expect((1...actual).contains(counted()))
+  }
+
+  @Test(arguments: [true, false]) func viewOutlastsARepack(isLive: Bool) throws {
+    let log = try Log()
+    let lock = isLive ? try log.fixture.disk.lock() : nil
+    defer { lock?.release() }
     try log.append(110)
     let (view, active) = (try log.view(), log.segments.last!)
     try log.idle()

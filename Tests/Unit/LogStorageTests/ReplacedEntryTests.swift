@@ -151,7 +151,7 @@ import Testing
     let damaged = try DamagedLog(footer, term: term)
     try damaged.zero(page: 6)
     let (disk, copy) = (damaged.fixture.disk, SharedDisk())
-    let view = try #require(LogView(try StableScan(disk), in: disk))
+    let view = try #require(LogView(try StableScan(disk)))
     let viewError = #expect(throws: LogError.self) { try view.replay(from: 4, to: 5) { _ in true } }
     #expect(viewError?.code == .corrupt)
 

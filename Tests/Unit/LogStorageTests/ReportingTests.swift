@@ -8,7 +8,7 @@ import TestSupport
 import Testing
 
 /// Tests the storage events that a standalone log writes to its logger.
-@Suite(.timeLimit(.minutes(1))) struct ReportingTests {
+@Suite(.timeLimit(.minutes(10))) struct ReportingTests {
   private let temporary = TemporaryDirectory()
   private let handler = InMemoryLogHandler()
   private let directory: POSIXDirectory

@@ -103,6 +103,15 @@ import Testing
     try await log.trim(before: 6)
   }
 
+  @Test func trimNoticesASnapshotThatWasDeletedWhileOpen() async throws {
+    let log = try await populate(disk)
+    try disk.remove("snapshot-4-0")
+    #expect(await logError { try await log.trim(before: 5) }?.code == .lost)
+    try await save(log, 4)
+    try await log.trim(before: 5)
+    #expect(try await replay(log) == Array(1...6))
+  }
+
   @Test func logThatEndsBeforeSnapshotContinuesAfterIt() async throws {
     try await populate(disk).base.close()
     try disk.rename("snapshot-4-0", to: "hidden")

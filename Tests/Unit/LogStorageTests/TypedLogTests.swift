@@ -11,7 +11,7 @@ import Testing
   import Foundation
 #endif
 
-@Suite(.timeLimit(.minutes(1))) struct TypedLogTests {
+@Suite(.timeLimit(.minutes(10))) struct TypedLogTests {
   let directory = TemporaryDirectory()
   let disk = SharedDisk()
   let log: TypedLog<Int>

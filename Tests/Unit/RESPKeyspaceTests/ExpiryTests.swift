@@ -151,6 +151,27 @@ import Testing
     #expect(shell.keyspace.nextDeadline == nil && shell.run("XLEN s") == ":1")
   }
 
+  @Test mutating func ageLimitOutlastsTheCorrectionOfAWrongClock() throws {
+    shell.time = 9_000_000
+    for line in ["XADD s * f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g a STREAMS s >"] {
+      _ = shell.run(line)
+    }
+    _ = shell.run("XRETENTION SET s MAXAGE 5")
+    for second in 1...30 {
+      shell = try shell.restored()
+      shell.time = UInt64(second * 1000)
+      _ = shell.run("XADD s * f v")
+      let length = try #require(Int(shell.run("XLEN s").dropFirst()))
+      #expect((min(second, 5)...11).contains(length))
+      if second == 1 { #expect(shell.run("XCLAIM s g b 60000 9000000-0 JUSTID").hasPrefix("*1")) }
+    }
+    while let deadline = shell.keyspace.nextDeadline, shell.time < 41_000 {
+      shell.time = max(UInt64(deadline), shell.time + 1)
+      _ = try shell.apply([])
+    }
+    #expect(shell.time <= 41_000 && shell.run("XLEN s") == ":0")
+  }
+
   @Test mutating func policyOfAStreamReplacesTheDefault() {
     for id in 1...4 { for key in ["s", "t"] { _ = shell.run("XADD \(key) \(id) f v") } }
     shell.expect(

@@ -37,6 +37,11 @@ package struct LogClock: Sendable {
     applyBounds()
   }
 
+  /// Catches up with a peer whose clock has kept running while this node was down.
+  package mutating func catchUp(to time: LogTime, at now: Duration) {
+    if time > self.time(at: now) + .seconds(1) { observe(time, at: now) }
+  }
+
   package func time(at now: Duration) -> LogTime {
     min(LogTime(milliseconds: UInt64(clamping: now.totalMilliseconds + offset)), .max)
   }

@@ -31,6 +31,7 @@ package import LogFormat
 ///               n  cluster name, UTF-8
 ///               8  sender's wall clock
 ///               8  `requestTime`
+///              24  `logTime`, and the term and index of the sender's last entry
 package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68
@@ -38,7 +39,7 @@ package struct Hello: Hashable, Sendable {
   package static let bootsMax = 16
   /// The maximum encoded size in bytes.
   package static let bytesMax =
-    fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 40 + 1 + ClusterName.bytesMax
+    fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 64 + 1 + ClusterName.bytesMax
   /// The maximum length of the address in bytes. A longer address is omitted from the handshake,
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
@@ -76,6 +77,10 @@ package struct Hello: Hashable, Sendable {
   /// The monotonic time in milliseconds at which the connecting node sent its handshake. A reply
   /// repeats it, so that the connecting node can tell how old `clock` may be.
   package var requestTime: Int64 = 0
+  /// The time of the sender's `LogClock`, or the epoch if its log is not open.
+  package var logTime = LogTime.epoch
+  /// The sender's last entry, from which `logTime` has advanced.
+  package var lastEntry = LogPosition()
   /// The sender's address, or an empty string. A recipient that has no address for the sender uses
   /// this one to connect back.
   package var address: String
@@ -122,6 +127,7 @@ package struct Hello: Hashable, Sendable {
     writer.clusterName(clusterName)
     writer.u64(clock.milliseconds)
     writer.u64(UInt64(bitPattern: requestTime))
+    for value in [logTime.milliseconds, lastEntry.term, lastEntry.index] { writer.u64(value) }
     let checksum = writer.crc32c(4..<writer.count)
     writer.replace(at: 0, with: checksum)
     return writer.finish()
@@ -170,6 +176,8 @@ package struct Hello: Hashable, Sendable {
     clusterName = try reader.clusterName()
     clock = LogTime(milliseconds: try reader.counter())
     requestTime = Int64(bitPattern: try reader.u64())
+    logTime = LogTime(milliseconds: try reader.counter())
+    lastEntry = LogPosition(term: try reader.counter(), index: try reader.counter())
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "handshake has trailing bytes", at: reader.offset)
     }

@@ -80,8 +80,11 @@ final class OpenMember: @unchecked Sendable {
     set { stepper.node.archiveHold = newValue }
   }
 
-  /// See `LogClock.bounds`.
-  func setClockBounds(_ bounds: ClockBounds) { stepper.node.clock.bounds = bounds }
+  /// See `Node.clock`.
+  var clock: LogClock {
+    get { node.clock }
+    set { stepper.node.clock = newValue }
+  }
 
   /// See `Node.openingPayload`.
   var openingPayload: Bytes? {

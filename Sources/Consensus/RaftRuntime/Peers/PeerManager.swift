@@ -117,7 +117,7 @@ final class PeerManager: @unchecked Sendable {
     let quorum = member.node.status.configuration.configuration.quorum
     let bounds = clocks.bounds(of: quorum)
     // A node that is not a voter may be replaying a configuration in which one wrong clock decides.
-    member.setClockBounds(quorum.contains(localID) ? bounds : ClockBounds())
+    member.clock.bounds = quorum.contains(localID) ? bounds : ClockBounds()
     timeOffset.store(max(member.node.clock.offset, bounds.lower ?? .min), ordering: .relaxed)
   }
 
@@ -206,7 +206,10 @@ extension PeerManager: PeerDelegate {
     hello.supportedVersion = applier.supportedVersion
     hello.requestTime = host.now.totalMilliseconds
     hello.clock = LogTime(milliseconds: host.wallClockMilliseconds)
-    if let member { hello.boots = member.node.boots }
+    if let member {
+      hello.boots = member.node.boots
+      (hello.logTime, hello.lastEntry) = (member.clock.time(at: host.now), member.node.lastPosition)
+    }
     return hello
   }
 
@@ -244,6 +247,10 @@ extension PeerManager: PeerDelegate {
       let isFirstReply = clocks.record(
         hello.clock, of: address.id, since: hello.requestTime, at: host.now)
       if let member, member.node.incarnation(of: address.id) != nil {
+        // A peer with an older log may have missed the correction of a wrong time.
+        if hello.lastEntry >= member.node.lastPosition {
+          member.clock.catchUp(to: min(hello.logTime, hello.clock), at: host.now)
+        }
         updateClockBounds(of: member)
         if hello.isRecipientRolledBack
           || member.node.hasUnrecordedLoss(of: hello.acknowledgedIndex, in: hello.observedTerm)

@@ -23,7 +23,9 @@ package final class RetentionReplica: ReplicaState, @unchecked Sendable {
   }
 
   package func applyWithoutPayloads(_ stored: StoredBatch) throws -> Bool {
-    guard try stored.batch.rows().allSatisfy({ $0.kind == .data }) else { return false }
+    // `allSatisfy` is not specialized here, and would allocate for each row.
+    let rows = try stored.batch.rows()
+    for i in 0..<rows.endIndex where rows[i].kind != .data { return false }
     state.append(max(stored.indices.lowerBound, state.lastIndex + 1)...stored.indices.upperBound)
     return true
   }

@@ -18,7 +18,8 @@ struct ClaimTarget: Hashable, Sendable {
   }
 
   fileprivate func isIdle(_ delivery: ConsumerGroup.Delivery, at now: Int64) -> Bool {
-    idleMin <= 0 || now - delivery.time >= idleMin
+    // A delivery in the future has a wrong time, and must not stay pending until that time.
+    idleMin <= 0 || (now - delivery.time).magnitude >= idleMin
   }
 
   fileprivate func reply(_ claimed: [RecordList.Element], _ stream: RecordStream) -> Reply {

@@ -174,7 +174,12 @@ extension ByteWriter {
     streamID(stream.maxDeletedID)
     integer(stream.addedCount)
     integer(stream.trimDeadline)
-    optional(stream.retention) { $0.retention($1) }
+    u8((stream.retention == nil ? 0 : 1) | (stream.ageMark == nil ? 0 : 2))
+    if let policy = stream.retention { retention(policy) }
+    if let mark = stream.ageMark {
+      streamID(mark.id)
+      integer(mark.time)
+    }
   }
 
   fileprivate mutating func chunk(_ chunk: RecordChunk) {

@@ -84,7 +84,9 @@ package struct KeyspaceDecoder {
       var stream = RecordStream(key: current!.key, serial: current!.item.serial)
       (stream.lastID, stream.maxDeletedID) = (try reader.streamID(), try reader.streamID())
       (stream.addedCount, stream.trimDeadline) = (try reader.integer(), try reader.time())
-      if try reader.u8() != 0 { stream.retention = try readRetention(&reader) }
+      let flags = try reader.u8()
+      if flags & 1 != 0 { stream.retention = try readRetention(&reader) }
+      if flags & 2 != 0 { stream.ageMark = (try reader.streamID(), try reader.time()) }
       self.stream = stream
     case .chunk:
       let first = StreamRecord(

@@ -20,6 +20,9 @@ struct RecordStream: Sendable {
   var retention: StreamRetention?
   /// The time at which to enforce the age limit next, or 0.
   var trimDeadline: Int64 = 0
+  /// An ID that the stream had reached by a time. It dates the records while automatic IDs are in
+  /// the future, as they are after the correction of a wrong clock.
+  var ageMark: (id: StreamID, time: Int64)?
   private(set) var groups = SortedMap<MemberName, ConsumerGroup>()
   private var groupBytes = 0
 

@@ -78,6 +78,9 @@ extension Keyspace {
     return try modifyStream(append.key) { (stream, usage) throws(CommandError) in
       let id = try stream.lastID.nextEntryID(append.idSpecifier, at: time)
       stream.append(StreamRecord(id: id, location: location), &usage)
+      if case .automatic = append.idSpecifier, id.milliseconds > time, stream.ageMark == nil {
+        stream.ageMark = (id, Int64(time))
+      }
       if let trim = append.trim { stream.trim(trim, &usage) }
       return id.reply
     }

@@ -68,9 +68,16 @@ extension RecordStream {
     let (lengthMax, bytesMax) = (policy.lengthMax ?? .max, policy.bytesMax ?? .max)
     trim(&usage) { oldest, count, bytes in oldest < idMin || count > lengthMax || bytes > bytesMax }
     trimDeadline = 0
-    guard let age, let oldest = records.first?.id.milliseconds, oldest < Int64.max / 2 else {
-      return
+    if let (id, time) = ageMark.take(), let age, lastID.milliseconds > now + age {
+      let isDue = now - time >= age
+      if isDue { trim(&usage) { oldest, _, _ in oldest <= id } }
+      if records.count > 0 {
+        ageMark = isDue ? (lastID, now) : (min(id, lastID), min(time, now))
+      }
     }
+    guard let age, let first = records.first?.id.milliseconds else { return }
+    let oldest = min(first, ageMark.map { UInt64($0.time) } ?? .max)
+    guard oldest < Int64.max / 2 else { return }
     // Round up, so that an idle cluster trims many records with each entry.
     let interval = min(max(age / 64, 100), 60_000)
     trimDeadline = (Int64(oldest) + age + interval - 1) / interval * interval

@@ -7,7 +7,8 @@ import LogIO
 /// The history records which segment each delivered entry came from. An entry that is no longer in
 /// that segment was either truncated or copied to a new segment, for example by repacking. To tell
 /// these cases apart, the history keeps fingerprints of the most recently delivered entries. They
-/// include the time, so if the oldest one matches, the earlier entries are unchanged too. Entries that have been compacted are not checked.
+/// include the time, so if the oldest one matches, the earlier entries are unchanged too.
+/// Entries that have been compacted are not checked.
 struct DeliveryHistory {
   /// The range of entries delivered from one segment.
   ///

@@ -104,7 +104,7 @@ public struct LogTailer {
     }) {
       throw LogError(.lost, "\(directory.path): \(lost)", findings: [lost])
     }
-    view = LogView(scan, in: directory)
+    view = LogView(scan)
     if view == nil, let readError = scan.findings.first(where: { $0.verdict == .inputOutput }) {
       throw LogError(blockedBy: [readError], path: directory.path)
     }

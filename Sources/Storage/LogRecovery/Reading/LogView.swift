@@ -1,6 +1,6 @@
 import LogBuffers
 public import LogFormat
-public import LogIO
+package import LogIO
 
 /// A read-only view of a log that requires neither a lock nor recovery.
 ///
@@ -68,8 +68,8 @@ public struct LogView: Sendable {
   ///
   /// Returns `nil` if there is no usable manifest or if read errors may conceal newer manifest
   /// edits.
-  public init?(_ scan: StableScan, in directory: any StorageDirectory) {
-    self.init(scan.diagnosis, confirmed: scan.confirmed, in: scan.retainingDirectory ?? directory)
+  public init?(_ scan: StableScan) {
+    self.init(scan.diagnosis, confirmed: scan.confirmed, in: scan.retainingDirectory)
   }
 
   private init?(_ diagnosis: Diagnosis, confirmed: Diagnosis, in directory: any StorageDirectory) {

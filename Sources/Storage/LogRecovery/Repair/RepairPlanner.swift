@@ -259,6 +259,7 @@ struct RepairPlanner {
         group: group, incarnation: vote?.incarnation ?? UID(using: &generator))
       if evidence.isClusterMember, let vote { state.boots = [Boot(afterLosing: [], vote: vote)] }
     }
+    if evidence.hasSnapshot, !evidence.isClusterMember { state.hasSavedSnapshot = true }
   }
 
   // MARK: Ordering segments

@@ -2,8 +2,8 @@ import LogFormat
 import LogIO
 import Synchronization
 
-/// Keeps the newest segments of a live log open, so that a reader in another process can finish with
-/// them after the writer has repacked and deleted them.
+/// Keeps the segments of a scan open, so that a reader in another process can finish with them after
+/// a writer, which may start later, has repacked and deleted them.
 final class RetainingDirectory: StorageDirectory {
   private struct State {
     var files: [SegmentName: any StorageFile] = [:]
@@ -11,8 +11,7 @@ final class RetainingDirectory: StorageDirectory {
     var isScanning = true
   }
 
-  private static let filesMax = 64
-
+  private let filesMax = DescriptorLimit.current / 8
   private let base: any StorageDirectory
   private let state = Mutex(State())
 
@@ -33,10 +32,10 @@ final class RetainingDirectory: StorageDirectory {
 
   func list() throws(StorageError) -> [FileInfo] {
     let files = try base.list()
-    guard state.withLock({ $0.isScanning }) else { return files }
+    guard state.withLock({ $0.isScanning }), try base.isLocked() else { return files }
     // A long scan reaches the newest segments last.
     let names = files.filter(\.isRegular).compactMap { SegmentName($0.name) }
-    for name in names.sorted(by: { $0.sequence < $1.sequence }).suffix(Self.filesMax) {
+    for name in names.sorted(by: { $0.sequence < $1.sequence }).suffix(filesMax) {
       _ = try? open(name.description, .read)
     }
     return files
@@ -51,7 +50,7 @@ final class RetainingDirectory: StorageDirectory {
       state.withLock { state in
         guard state.isScanning else { return }
         state.files[segment] = file
-        guard state.files.count > Self.filesMax else { return }
+        guard state.files.count > filesMax else { return }
         state.files[state.files.keys.min { $0.sequence < $1.sequence }!] = nil
       }
       return file

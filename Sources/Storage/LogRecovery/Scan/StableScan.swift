@@ -14,10 +14,9 @@ public struct StableScan: Sendable {
   public let findings: [Finding]
   /// Whether a writer had the directory locked at the last check.
   public let isLive: Bool
-  private let retaining: RetainingDirectory?
-  /// For a live log, the directory through which the scanned segments stay readable even if the
-  /// writer repacks them.
-  package var retainingDirectory: (any StorageDirectory)? { retaining }
+  private let retaining: RetainingDirectory
+  /// The directory through which the scanned segments stay readable even if a writer repacks them.
+  package var retainingDirectory: any StorageDirectory { retaining }
 
   /// The highest severity among the findings, or `clean` if there are none.
   public var severity: Verdict.Severity { findings.map(\.severity).max() ?? .clean }
@@ -42,8 +41,8 @@ public struct StableScan: Sendable {
     _ directory: any StorageDirectory, depth: ScanDepth = .recovery,
     progress: ProgressHandler? = nil, pause: () -> Void = {}
   ) throws {
-    let retaining = try directory.isLocked() ? RetainingDirectory(directory) : nil
-    let directory: any StorageDirectory = retaining ?? directory
+    let retaining = RetainingDirectory(directory)
+    let directory: any StorageDirectory = retaining
     // The findings that appeared in every scan that started while a writer held the lock. The value
     // is nil until the first such scan.
     var confirmed: Set<FindingKey>?
@@ -84,9 +83,9 @@ public struct StableScan: Sendable {
   }
 
   private init(
-    _ diagnosis: Diagnosis, _ findings: [Finding], isLive: Bool, _ retaining: RetainingDirectory?
+    _ diagnosis: Diagnosis, _ findings: [Finding], isLive: Bool, _ retaining: RetainingDirectory
   ) {
-    retaining?.finishScan(of: diagnosis.evidence.manifest?.state)
+    retaining.finishScan(of: diagnosis.evidence.manifest?.state)
     self.retaining = retaining
     self.diagnosis = diagnosis
     self.findings = findings
@@ -94,7 +93,7 @@ public struct StableScan: Sendable {
   }
 
   /// Closes the files of `retainingDirectory`, so that a long-lived reader does not hold their space.
-  package func closeRetainedFiles() { retaining?.finishScan(of: nil) }
+  package func closeRetainedFiles() { retaining.finishScan(of: nil) }
 
   /// Returns whether a manifest or vote file has changed since `evidence` was collected.
   package static func hasChanged(

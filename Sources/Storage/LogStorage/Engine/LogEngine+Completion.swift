@@ -146,7 +146,7 @@ extension LogEngine {
     guard new.purpose == .repacked else {
       return cleaner.quarantine(old[0].name, replacedByEdit: manifestWriter.editNumber)
     }
-    repacker.freedBytes += old.reduce(-new.capacity) { $0 + $1.density!.fileBytes }
+    repacker.freedBytes += max(old.reduce(-new.capacity) { $0 + $1.density!.fileBytes }, 0)
   }
 
   /// Records that the active segment is synced and ended, and schedules writing its footer.

@@ -9,9 +9,13 @@ extension LogEngine {
   /// The space that repacking has freed since the log was opened, in bytes.
   package var repackedBytes: Int { repacker.freedBytes }
 
-  /// Returns the `SegmentDensity.entryBytes` of a segment, which may be the active one.
+  /// Returns the `SegmentDensity.entryBytes` of a segment, which may be the active one. If that is
+  /// an estimate, the result leaves out the payloads, so that retention never trims too much.
   package func entryBytes(of segment: SegmentRecord) -> Int {
-    (segment.density ?? appender.density).entryBytes
+    let end = segment.end ?? appender.end
+    let count = end.index + 1 - segment.firstIndex
+    guard count >= end.statistics.entryCount else { return 24 * Int(min(count, 1 << 32)) }
+    return SegmentDensity(from: segment.firstIndex, to: end).entryBytes
   }
 
   /// Lets a cluster member repack the entries through `committed`. Those through `released` are

@@ -122,6 +122,21 @@ package final class StandaloneSnapshots: Sendable {
       firstIndex: covered + 1)
   }
 
+  /// Throws if the newest snapshot has been deleted since the log was opened.
+  func requireNewestFile() throws(LogError) {
+    guard let name = newest else { return }
+    let directory = try directory
+    do throws(StorageError) {
+      _ = try directory.open(name.description, .read)
+    } catch {
+      guard error.isNotFound else { throw LogError(error) }
+      guard name == newest else { return try requireNewestFile() }
+      throw LogError(
+        .lost,
+        "cannot delete entries: \(name) is missing; put back the file, or save a new snapshot")
+    }
+  }
+
   /// Throws if a trim would leave a gap after the snapshot. The caller holds the driver's mutex.
   func validateTrim(through index: LogIndex, of manifest: ManifestState) throws(LogError) {
     if manifest.hasSavedSnapshot, newest == nil, index >= manifest.firstIndex {

@@ -97,7 +97,7 @@ struct Inspection {
       directory, depth: depth, progress: { done, total in progress.show(done, of: total) },
       pause: { Pause.milliseconds(20) })
     self.scan = scan
-    self.directory = scan.retainingDirectory ?? directory
+    self.directory = scan.retainingDirectory
     isLive = scan.isLive
     let scanFindings = scan.findings.map { finding in
       var finding = finding
@@ -263,7 +263,7 @@ extension Inspection {
 
   /// Returns a view for reading entries. Throws if the manifest is lost or unreadable.
   func view() throws -> LogView {
-    guard let view = LogView(scan, in: directory) else {
+    guard let view = LogView(scan) else {
       try requireSupportedFormat()
       if let readError = findings.first(where: { $0.verdict == .inputOutput }) {
         throw CommandFailure(.ioError, "\(path): \(readError)")

@@ -1,5 +1,4 @@
 import ArgumentParser
-import CLogPOSIX
 import Logging
 import RESPServer
 import RaftLogToolSupport
@@ -46,8 +45,6 @@ struct Serve: ParsableCommand {
       let sources = try SettingsReader(options)
       log = try ServeLog(sources)
       var settings = try ServeSettings(sources, memory: memory)
-      // The default `RLIMIT_NOFILE` is often far lower than the system allows.
-      _ = raftlog_raise_descriptor_limit()
       settings.server?.limitClients(to: DescriptorBudget.current.clients)
       let logger = log.makeLogger()
       for name in SettingsReader.unknownVariables {

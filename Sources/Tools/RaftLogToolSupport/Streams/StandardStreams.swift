@@ -1,3 +1,4 @@
+import LogIO
 import SystemPackage
 
 #if canImport(Darwin)
@@ -11,6 +12,7 @@ import SystemPackage
 /// Setup and unbuffered writes for the standard streams.
 package enum StandardStreams {
   /// Reserves descriptors 0 to 2, and makes failed writes return errors instead of raising signals.
+  /// It also raises the descriptor limit.
   ///
   /// Call this before opening any file or starting any thread.
   package static func prepare() {
@@ -26,6 +28,7 @@ package enum StandardStreams {
     // A closed pipe or the file size limit must not kill the process in the middle of an operation.
     _ = signal(SIGPIPE, SIG_IGN)
     _ = signal(SIGXFSZ, SIG_IGN)
+    DescriptorLimit.raise()
   }
 }
 
