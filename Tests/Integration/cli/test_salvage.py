@@ -79,7 +79,7 @@ def test_name_of_an_emptied_segment_gives_the_start_of_the_gap():
     log.segments()[0].write_bytes(b"")
     result = salvage(log)
     assert reported_gaps(result) == [(1, 2)]
-    assert has_line(result.stderr, r" 1 segment\b.*header\b")
+    assert has_line(result.stderr, r" 2 segments\b.*headers\b")
 
 
 class TestMissingManifest:

@@ -116,7 +116,9 @@ def test_data_of_a_development_build_is_refused_and_unchanged(node, name):
         commands += [f"raftlog serve --data old --id 1 --peers {node.member}"]
     for command in commands:
         result = run(*command.split(), status=Exit.INCOMPATIBLE)
-        assert re.search("format 1|unsupported format", result.stdout + result.stderr), command
+        is_misuse = name == "node-stopped" and command.startswith("raftlog append")
+        reason = "belongs to a cluster node" if is_misuse else "format 1|unsupported format"
+        assert re.search(reason, result.stdout + result.stderr), command
     assert files() == before
 
 

@@ -1,5 +1,6 @@
 """Checks that the real programs recover simulated crash images as the storage simulator does."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -7,11 +8,16 @@ import pytest
 from harness.log import Log
 from harness.process import Exit, run, walinspect
 
-# The output of `read --json` for the payload "x", given its index, term and time.
+# The output of `read --json` for the payload "x", given its index and term.
 APPENDED_ENTRY = (
-    '{"format":"raftlog.entry/1","index":%s,"term":%s,"time":"%s",'
+    '{"format":"raftlog.entry/1","index":%s,"term":%s,'
     '"kind":"data","crc":"a93c5f93","payload":"eA=="}\n'
 )
+
+
+def without_times(result):
+    """The expectations list every field of an entry but its time."""
+    return re.sub(r'"time":"[^"]+",', "", result.stdout)
 
 
 def check_image(expectation):
@@ -31,14 +37,13 @@ def check_image(expectation):
     exists = image.verify(status=int(verify_status)).status != Exit.NOT_FOUND
     for command in ("explain", "ls", "stat"):
         walinspect(command, image, status=Exit.OK if exists else Exit.NOT_FOUND)
-    assert image.read("--json", status=int(read_status)).stdout == entries
+    assert without_times(image.read("--json", status=int(read_status))) == entries
     assert contents() == before, "a read-only command changed the directory"
 
     # Appending runs recovery. The log must then be clean, even if files were quarantined.
     image.append(["x"])
-    result = image.read("--json")
-    appended = APPENDED_ENTRY % (*next_entry.split(), result.records[-1]["time"])
-    assert result.stdout == entries + appended
+    appended = APPENDED_ENTRY % tuple(next_entry.split())
+    assert without_times(image.read("--json")) == entries + appended
     image.verify()
 
 

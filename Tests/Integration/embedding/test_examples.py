@@ -93,8 +93,8 @@ def test_feed_consumer_reports_entries_that_were_trimmed_before_it_read_them(exa
     node = EmbeddedNode(examples / "Feed").start("--retain-seconds", 1)
     node.send("old")
     consumed(node, 1)
-    # The log has a no-op entry, the policy and the line. A timestamp and a trim follow.
-    wait_until(lambda: node.status().last >= 5, "the entry has expired")
+    # The log has a no-op entry, the policy and the line. A trim follows.
+    wait_until(lambda: node.status().last >= 4, "the entry has expired")
     node.stop()
 
     (node.directory / "cursor").write_text("0")
