@@ -62,6 +62,23 @@ import Testing
     for _ in 1...2 { #expect(try await errorOfNextEntry() == 0) }
   }
 
+  @Test(arguments: [1, 2] as [NodeID]) func restartedLeaderTakesTheTimeFromItsPeer(slow: NodeID)
+    async throws
+  {
+    #expect(try await errorOfNextEntry() == 0)
+    cluster.kill(3)
+    var wins = 0
+    for _ in 1...10 {
+      cluster.advance(by: .seconds(10))
+      cluster.kill(1)
+      try cluster.restart(1)
+      setClocks(of: [slow], aheadBy: -Self.month)
+      #expect(try await errorOfNextEntry() == 0)
+      if try cluster.leader() == 1 { wins += 1 }
+    }
+    #expect(wins > 0)
+  }
+
   /// With a slow clock in the quorum, only the log itself tells the time.
   @Test(arguments: [false, true]) func timeContinuesAfterARestartOfAllNodes(compacts: Bool)
     async throws

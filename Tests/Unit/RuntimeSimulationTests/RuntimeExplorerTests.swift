@@ -45,6 +45,10 @@ import Testing
     #expect(try run(seed: 200_963).violation == nil)
   }
 
+  @Test func leaderThatIsBeingRemovedFollowsTheClocksOfTheVoters() throws {
+    #expect(try run(seed: 79_044_919).violation == nil)
+  }
+
   @Test func replayRepeatsTheRunAndLogsItsActions() throws {
     let first = try run(seed: 2)
     let replayed = Mutex<(UInt64, Int)>((0, 0))

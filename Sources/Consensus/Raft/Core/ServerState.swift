@@ -100,6 +100,9 @@ struct ServerState: ~Copyable {
       && !log.isBehindSnapshot
   }
 
+  /// Whether this node is a voter, or does not know yet that its removal is committed.
+  var isVoter: Bool { hasSuffrage(\.votes) }
+
   /// Whether this node is a member that has finished joining.
   var isActiveMember: Bool { hasSuffrage { $0 != .joining } }
 

@@ -225,6 +225,9 @@ extension RaftCore {
   /// A node that is being removed remains active until it knows that the removal is committed.
   public var isActiveMember: Bool { server.isActiveMember }
 
+  /// See `ServerState.isVoter`.
+  package var isVoter: Bool { server.isVoter }
+
   /// Returns a member's incarnation in the active configuration, or `nil` if `id` is not a member.
   public func incarnation(of id: NodeID) -> UID? { server.configuration[id]?.incarnation }
 

@@ -457,6 +457,8 @@ extension Node {
   package var isTakingSnapshot: Bool { snapshots.isTaking }
   /// Whether this node is a member of the cluster and has finished joining.
   package var isActiveMember: Bool { core.isActiveMember }
+  /// Whether this node is a voter, or can still be elected in order to commit its removal.
+  package var isVoter: Bool { core.isVoter }
   /// Whether this node has no peers.
   package var isSoleMember: Bool { repairer.isSoleMember(core) }
   /// The number of members in the active configuration.

@@ -117,7 +117,7 @@ final class PeerManager: @unchecked Sendable {
     let quorum = member.node.status.configuration.configuration.quorum
     let bounds = clocks.bounds(of: quorum)
     // A node that is not a voter may be replaying a configuration in which one wrong clock decides.
-    member.clock.bounds = quorum.contains(localID) ? bounds : ClockBounds()
+    member.clock.bounds = member.node.isVoter ? bounds : ClockBounds()
     timeOffset.store(max(member.node.clock.offset, bounds.lower ?? .min), ordering: .relaxed)
   }
 
@@ -249,7 +249,9 @@ extension PeerManager: PeerDelegate {
       if let member, member.node.incarnation(of: address.id) != nil {
         // A peer with an older log may have missed the correction of a wrong time.
         if hello.lastEntry >= member.node.lastPosition {
-          member.clock.catchUp(to: min(hello.logTime, hello.clock), at: host.now)
+          // One of the two wall clocks must confirm the time. The other may be slow.
+          let clock = max(hello.clock, LogTime(milliseconds: host.wallClockMilliseconds))
+          member.clock.catchUp(to: min(hello.logTime, clock), at: host.now)
         }
         updateClockBounds(of: member)
         if hello.isRecipientRolledBack
