@@ -172,6 +172,17 @@ import Testing
     #expect(shell.time <= 41_000 && shell.run("XLEN s") == ":0")
   }
 
+  @Test mutating func laterAgeLimitAppliesToAutomaticIDsInTheFuture() throws {
+    shell.time = 1000
+    for line in ["XADD s 9000000 f v", "XADD s * f v", "XRETENTION SET s MAXAGE 5"] {
+      _ = shell.run(line)
+    }
+    #expect(shell.keyspace.nextDeadline == 6000 && shell.run("XLEN s") == ":2")
+    shell.time = 6000
+    _ = try shell.apply([])
+    #expect(shell.run("XLEN s") == ":0")
+  }
+
   @Test mutating func policyOfAStreamReplacesTheDefault() {
     for id in 1...4 { for key in ["s", "t"] { _ = shell.run("XADD \(key) \(id) f v") } }
     shell.expect(

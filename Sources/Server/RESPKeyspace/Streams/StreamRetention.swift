@@ -68,7 +68,8 @@ extension RecordStream {
     let (lengthMax, bytesMax) = (policy.lengthMax ?? .max, policy.bytesMax ?? .max)
     trim(&usage) { oldest, count, bytes in oldest < idMin || count > lengthMax || bytes > bytesMax }
     trimDeadline = 0
-    if let (id, time) = ageMark.take(), let age, lastID.milliseconds > now + age {
+    if lastID.milliseconds <= now { ageMark = nil }
+    if let age, let (id, time) = ageMark.take(), lastID.milliseconds > now + age {
       let isDue = now - time >= age
       if isDue { trim(&usage) { oldest, _, _ in oldest <= id } }
       if records.count > 0 {
