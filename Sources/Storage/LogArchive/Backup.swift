@@ -113,7 +113,7 @@ extension Archive {
 
   /// Returns whether a standalone log provably continues the archived timeline.
   ///
-  /// The log keeps no record of truncations, so this compares every entry that both of them have.
+  /// This compares every entry that both of them have.
   private func continues(_ catalog: ArchiveCatalog, _ source: BackupSource) throws -> Bool {
     let first = source.view.firstIndex
     guard catalog.lastIndex <= source.lastIndex else { return false }
@@ -150,8 +150,10 @@ extension Archive {
       for entry in entries {
         hasher.combine(entry.term)
         hasher.combine(entry.kind)
+        hasher.combine(entry.time)
+        // The checksum is the same for all records of one length that end with their own.
         hasher.combine(entry.payload.count)
-        hasher.combine(entry.checksum)
+        hasher.combine(entry.payload)
       }
       return true
     }

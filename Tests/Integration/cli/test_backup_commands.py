@@ -52,6 +52,14 @@ def test_backups_are_incremental_and_any_index_can_be_restored(source):
     assert not Path("new").exists()
 
 
+def test_entries_that_differ_only_in_their_times_start_a_history(source):
+    raftlog("truncate", "--data", source, "--after", 7)
+    source.append(LINES[7:])
+    assert "new history" in backup(source).stdout
+    restore()
+    assert Log("restored").read("--json").records == source.read("--json").records
+
+
 def test_truncation_starts_a_history_even_if_the_last_entry_is_the_same(source):
     (old,) = os.listdir("archive")
     raftlog("truncate", "--data", source, "--after", 7)
