@@ -26,7 +26,7 @@ struct BackupSource {
     }
     let blocking = scan.findings.filter(\.verdict.preventsOpen)
     guard blocking.isEmpty else { throw LogError(blockedBy: blocking, path: directory.path) }
-    if let doubt = try scan.confirmed.doubts(in: directory).first {
+    if let doubt = try scan.doubts().first {
       throw LogError(.corrupt, "\(directory.path): \(doubt); run `walinspect explain`")
     }
     guard let view = LogView(scan) else {

@@ -15,7 +15,7 @@ extension LogTime {
     guard isWellFormed(text), let date = try? style.parse(text), date.timeIntervalSince1970 >= 0
     else {
       throw ValidationError(
-        "use an RFC 3339 time with a zone, such as 2026-03-01T14:30:00Z or "
+        "use an RFC 3339 time after 1969 with a zone, such as 2026-03-01T14:30:00Z or "
           + "2026-03-01T15:30:00.250+01:00")
     }
     return LogTime(date)

@@ -67,6 +67,8 @@ struct Read: RaftlogCommand {
     }
     try range.require(start: view.firstIndex, of: data.path)
     let first = since.map(view.startIndex) ?? range.from ?? view.firstIndex
+    // A writer may delete the scanned files while the entries are printed.
+    let doubts = Result { try scan.doubts(about: range.indices) }
     if follow { scan.closeRetainedFiles() }
     do {
       try follow ? tail(view, from: first, directory) : print(view, from: first, directory)
@@ -78,7 +80,7 @@ struct Read: RaftlogCommand {
         max(status, Self.exitStatus(scan.findings)), prefix + error.message + advice)
     }
     let status = Self.exitStatus(scan.findings)
-    if let doubt = try scan.confirmed.doubts(in: directory, about: range.indices).first {
+    if let doubt = try doubts.get().first {
       throw CommandFailure(max(status, .corrupt), "\(data.path): \(doubt)\(advice)")
     }
     // Damage takes precedence, because it may be the reason that the log is too short.
@@ -165,7 +167,7 @@ struct Read: RaftlogCommand {
     var since = since
     let last = range.to ?? .max
     var poller = EntryPoller(
-      directory, from: first, last: view.lastIndex,
+      directory, view: view, from: range.from, start: first,
       onWarning: { StandardError.line("raftlog: \($0)") })
     do {
       try poller.run(

@@ -10,7 +10,7 @@ import pytest
 from harness.faults import wrong_clock
 from harness.log import Log
 from harness.output import has_line, quiet
-from harness.process import Exit, raftlog, run
+from harness.process import Exit, raftlog, run, spawn, wait_until
 from harness.sample import numbers
 
 INDEX_MAX = 2**64 - 1
@@ -87,6 +87,19 @@ def test_read_starts_at_the_first_entry_at_or_after_a_time(log):
     for invalid in "noon", "2026-02-31T00:00:00Z", "2026-03-01T00:00:00Zjunk":
         assert "RFC 3339" in log.read("--since", invalid, status=Exit.USAGE).stderr
     assert "either" in log.read("--since", a, "--from", 1, status=Exit.USAGE).stderr
+
+
+@pytest.mark.linux
+def test_following_from_a_time_prints_replacements_of_earlier_entries(log):
+    log.append(["old"] * 5, env=wrong_clock(-86400))
+    log.append(["first"])
+    since, output = log.read("--json").records[-1]["time"], Path("followed")
+    command = "raftlog", "read", "--data", log, "--since", since, "--follow", "--to", 7
+    follower = spawn(*command, stdout=output)
+    wait_until(output.read_text, "the first entry is printed")
+    raftlog("truncate", "--data", log, "--after", 2)
+    log.append("34567")
+    assert follower.wait() == 0 and output.read_text().split() == ["first", *"34567"]
 
 
 @pytest.mark.parametrize(

@@ -97,6 +97,18 @@ def test_every_node_meets_the_bound(cluster, count):
     cluster.stop_and_verify()
 
 
+def test_reader_outlasts_a_writer_that_starts_later(log):
+    writer = log.writer(*NEVER)
+    writer.send(*map(line, range(1, 3001)))
+    assert writer.close() == 0
+    active = log.segments()[-1]
+    stalled = spawn("raftlog", "read", "--data", log, stdout=subprocess.PIPE)
+    first = stalled.stdout.readline()
+    writer = log.writer(*EAGER)
+    wait_until(lambda: writer.send("later") and not active.exists(), "a repack", interval=0)
+    assert first + stalled.stdout.read() == lines(1, 3000) and stalled.wait() == 0
+
+
 def test_acknowledged_entries_survive_sigkill_during_repacking(log, rounds, rng):
     stored = log.writer(*EAGER)
     stored.send(line(1))

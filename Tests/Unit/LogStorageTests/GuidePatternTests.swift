@@ -73,6 +73,23 @@ import Testing
     #expect(error?.description.contains(isReadable ? "after its snapshot" : snapshot) == true)
   }
 
+  @Test func rebuiltManifestRecordsThatTheLogHasASnapshot() async throws {
+    let disk = SharedDisk()
+    let log = try SegmentedLog.open(disk, options: .tiny, seed: 1)
+    let bank = try await Bank(TypedLog(log, codec: .json(Payment.self)))
+    try await bank.record(Payment(amount: 1))
+    try await bank.saveSnapshot()
+    try await log.close()
+    for name in ManifestHeader.names { try disk.remove(name) }
+    var random = SeededGenerator(seed: 1)
+    let plan = try RepairPlan.make(
+      for: Diagnosis(.collect(disk, depth: .full)), in: disk, accepting: [Loss(first: 2)],
+      acceptsStale: true, keep: .before, using: &random)
+    var executor = DiskExecutor(directory: disk)
+    _ = executor.execute(plan.steps)
+    #expect(try LogView(StableScan(disk))?.state.hasSavedSnapshot == true)
+  }
+
   /// Records six payments, and cancels two of them. One writer also saves a snapshot.
   private static func write(to bank: Bank, writer: Int, round: Int) async throws {
     var random = SeededGenerator(seed: UInt64(round * 32 + writer))

@@ -203,13 +203,14 @@ import Testing
     try log.expectEntries(in: view)
   }
 
-  @Test func tailerSeesNoTruncation() throws {
+  @Test func tailerReportsOnlyRealTruncations() throws {
     let log = try Log()
     var tailer = LogTailer(log.fixture.disk, from: 1)
     var (read, truncations) = ([Entry](), [LogIndex]())
     func poll() throws {
       _ = try tailer.poll {
         truncations.append($0)
+        read.removeLast(read.count - Int($0))
       } into: {
         read += $0
         return true
@@ -227,6 +228,31 @@ import Testing
     try log.append(1)
     try poll()
     #expect(truncations == [] && read == log.entries)
+
+    // The tailer has no fingerprint of the entries that remain, and they move before it polls.
+    try log.truncate(after: 100)
+    try log.append(40)
+    let truncated = log.segments[0].uid
+    try log.idle()
+    try poll()
+    #expect(log.segments[0].uid != truncated)
+    #expect(truncations == [100] && read == log.entries)
+  }
+
+  @Test func tailerReportsATruncationBeforeItsStart() throws {
+    let log = try Log()
+    try log.append(10)
+    var tailer = LogTailer(log.fixture.disk, from: 11, of: try log.view()) {}
+    try log.truncate(after: 5)
+    try log.append(7)
+    var (read, truncations) = ([Entry](), [LogIndex]())
+    _ = try tailer.poll {
+      truncations.append($0)
+    } into: {
+      read += $0
+      return true
+    }
+    #expect(truncations == [5] && read == Array(log.entries[5...]))
   }
 
   @Test func closeFinishesTheCurrentRepack() throws {

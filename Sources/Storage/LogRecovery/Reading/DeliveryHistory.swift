@@ -8,6 +8,7 @@ import LogIO
 /// that segment was either truncated or copied to a new segment, for example by repacking. To tell
 /// these cases apart, the history keeps fingerprints of the most recently delivered entries. They
 /// include the time, so if the oldest one matches, the earlier entries are unchanged too.
+/// Otherwise, the epochs of a standalone log show how far back the truncation went.
 /// Entries that have been compacted are not checked.
 struct DeliveryHistory {
   /// The range of entries delivered from one segment.
@@ -45,6 +46,7 @@ struct DeliveryHistory {
 
   /// The index of the last delivered entry, or `nil` if the history is empty.
   private var lastIndex: LogIndex? { cursors.last?.lastIndex }
+  var isEmpty: Bool { cursors.isEmpty }
 
   /// Records delivered entries from one batch. A gap in the indexes resets the history.
   mutating func record(_ entries: [Entry], in view: LogView) {
@@ -73,8 +75,10 @@ struct DeliveryHistory {
 
   /// Removes truncated entries from the history and returns the last delivered index that is still
   /// valid in `view`. Returns `nil` if there is no history to compare.
+  ///
+  /// The entries through `sameEpochIndex` have kept their epochs since the last call.
   mutating func reconcile(
-    with view: LogView, in directory: any StorageDirectory
+    with view: LogView, sameEpochIndex: LogIndex, in directory: any StorageDirectory
   ) throws -> LogIndex? {
     // Compacted entries can no longer be compared.
     cursors.removeAll { $0.lastIndex < view.firstIndex }
@@ -90,8 +94,10 @@ struct DeliveryHistory {
       }
     }
     guard retained < last else { return last }
+    // Fingerprints take precedence, because the rollback of a failed write starts no epoch.
+    let unchanged = min(sameEpochIndex, view.lastIndex, last - LogIndex(fingerprints.count))
     let lastMatch = try lastMatchingIndex(
-      after: retained, through: min(last, view.lastIndex), in: view)
+      after: max(retained, unchanged), through: min(last, view.lastIndex), in: view)
     truncateCursors(after: retained)
     if lastMatch > retained { addCursors(retained + 1...lastMatch, in: view) }
     fingerprints.removeLast(min(fingerprints.count, Int(last - lastMatch)))

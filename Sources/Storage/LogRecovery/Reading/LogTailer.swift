@@ -15,6 +15,8 @@ public struct LogTailer {
   private var view: LogView?
   private var manifestNumber: UInt64 = 0
   private var history = DeliveryHistory()
+  /// The epochs of the log to which `nextIndex` refers.
+  private var epochs = EpochHistory()
   /// The index of the next entry to deliver.
   public private(set) var nextIndex: LogIndex
 
@@ -32,6 +34,15 @@ public struct LogTailer {
     self.directory = directory
     self.pause = pause
     nextIndex = from
+  }
+
+  /// Creates a tailer that starts at an index of `view`, or at its end if that is earlier.
+  package init(
+    _ directory: any StorageDirectory, from: LogIndex, of view: LogView,
+    pause: @escaping () -> Void
+  ) {
+    self.init(directory, from: min(from, view.lastIndex + 1), pause: pause)
+    epochs = view.epochs
   }
 
   /// Delivers the entries that have become readable since the last call.
@@ -80,8 +91,13 @@ public struct LogTailer {
   private mutating func rewindIfTruncated(with view: LogView, _ onTruncation: (LogIndex) -> Void)
     throws
   {
-    let lastMatch = try history.reconcile(with: view, in: directory) ?? nextIndex - 1
-    let lastValid = min(lastMatch, view.lastIndex)
+    let current = view.epochs
+    let common = epochs.lastCommonIndex(with: current)
+    let lastMatch = try history.reconcile(with: view, sameEpochIndex: common ?? 0, in: directory)
+    epochs = current
+    var lastValid = min(lastMatch ?? nextIndex - 1, view.lastIndex)
+    // Only the epochs show a truncation before the first delivered entry.
+    if history.isEmpty, let common { lastValid = min(lastValid, max(common, view.firstIndex - 1)) }
     guard lastValid + 1 < nextIndex else { return }
     onTruncation(lastValid)
     nextIndex = lastValid + 1

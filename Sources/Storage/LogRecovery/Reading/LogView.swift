@@ -260,6 +260,12 @@ public struct LogView: Sendable {
     return didGrow
   }
 
+  /// The epochs of a standalone log. They are empty if damage may hide a truncation.
+  var epochs: EpochHistory {
+    guard confirmed.blockingFindings.isEmpty else { return EpochHistory() }
+    return diagnosis.evidence.epochs(withActive: active)
+  }
+
   /// Returns false if `watermark` proves that the active segment has frames beyond this view.
   func reaches(_ watermark: WatermarkEvidence) -> Bool {
     guard let active else { return true }

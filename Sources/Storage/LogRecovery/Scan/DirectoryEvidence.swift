@@ -461,12 +461,13 @@ extension DirectoryEvidence {
   }
 
   /// The epochs of a standalone log, including those that only the active segment records.
-  package var epochs: EpochHistory {
+  package var epochs: EpochHistory { epochs(withActive: segments.last?.scan) }
+
+  func epochs(withActive scan: SegmentScan?) -> EpochHistory {
     guard let state = manifest?.state, !isClusterMember else { return EpochHistory() }
     guard let active = state.active, let boot = state.boots.last else { return state.epochs }
     var epochs = state.epochs
-    for (ordinal, index) in segments.last?.scan?.truncations ?? []
-    where ordinal > active.durableThrough {
+    for (ordinal, index) in scan?.truncations ?? [] where ordinal > active.durableThrough {
       epochs.begin(boot.epochID(frame: ordinal, of: active.uid), at: index + 1)
     }
     return epochs

@@ -1,4 +1,4 @@
-import LogFormat
+package import LogFormat
 public import LogIO
 
 /// A read-only diagnosis of a log directory that is safe to run concurrently with a writer.
@@ -90,6 +90,13 @@ public struct StableScan: Sendable {
     self.diagnosis = diagnosis
     self.findings = findings
     self.isLive = isLive
+  }
+
+  /// Returns the doubts that the confirmed findings raise about the entries in `range`.
+  package func doubts(about range: ClosedRange<LogIndex> = 1...LogIndex.max) throws(StorageError)
+    -> [Doubt]
+  {
+    try confirmed.doubts(in: retaining, about: range)
   }
 
   /// Closes the files of `retainingDirectory`, so that a long-lived reader does not hold their space.

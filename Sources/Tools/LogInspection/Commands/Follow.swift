@@ -38,7 +38,7 @@ struct Follow: InspectCommand {
     }
     inspection.scan.closeRetainedFiles()
     var stream = EntryPoller(
-      inspection.directory, from: from ?? view.lastIndex + 1, last: view.lastIndex,
+      inspection.directory, view: view, from: from, start: view.lastIndex + 1,
       onWarning: Output.printDiagnostic)
     try stream.run(
       afterPoll: { try report.flush() },

@@ -254,7 +254,7 @@ extension Inspection {
   /// Returns the doubts that affect `range`. Call this on the original inspection, because a
   /// synthesized manifest proves nothing.
   func doubts(about range: ClosedRange<LogIndex> = 1...LogIndex.max) throws -> [Doubt] {
-    guard isDetached else { return try scan.confirmed.doubts(in: directory, about: range) }
+    guard isDetached else { return try scan.doubts(about: range) }
     return [
       Doubt(
         Loss(first: firstIndex), because: "a segment cannot show later writes; pass its directory")

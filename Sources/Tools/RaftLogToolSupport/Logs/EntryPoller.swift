@@ -1,6 +1,6 @@
 package import LogFormat
 package import LogIO
-import LogRecovery
+package import LogRecovery
 
 /// Polls a log that another process is writing, and delivers its entries in order.
 ///
@@ -19,18 +19,18 @@ package struct EntryPoller {
   ///
   /// - Parameters:
   ///   - directory: The log directory.
-  ///   - from: The first index to deliver. It may be past the end of the log.
-  ///   - last: The current last index of the log.
+  ///   - view: A recent view of the log.
+  ///   - from: The lowest index to deliver, if there is one. It may be past the end of the log.
+  ///   - start: Where to start without `from`. A truncation can move the poller further back.
   ///   - onWarning: Receives a message for each truncation or skipped range.
   package init(
-    _ directory: any StorageDirectory, from: LogIndex, last: LogIndex,
+    _ directory: any StorageDirectory, view: LogView, from: LogIndex?, start: LogIndex,
     onWarning: @escaping (String) -> Void
   ) {
-    self.from = from
+    self.from = from ?? 1
     self.onWarning = onWarning
-    // Start no later than `last + 1`. Otherwise the tailer would report a false truncation.
     tailer = LogTailer(
-      directory, from: min(from, last + 1),
+      directory, from: from ?? start, of: view,
       pause: { Pause.milliseconds(Self.intervalMilliseconds) })
   }
 
