@@ -116,6 +116,14 @@ def clock(days):
     return lambda bench: bench.cluster.shift_clocks(days * DAY)
 
 
+def expiry_begins(bench):
+    """The nodes read their wall clocks only once per second."""
+    bench.cluster.wait_until(
+        lambda: b"expired_keys:0\r" not in bench.scripts.replies(bench.node.client_port, "INFO"),
+        "a key expires",
+    )
+
+
 def use_follower(bench):
     bench.node = bench.cluster.follower()
 
@@ -420,7 +428,6 @@ STREAM_WRITES = [
 ]
 
 ALL_EXPIRED = until("INFO keyspace", "expires=0,")
-TICK = send("SET tick 1", "+OK")
 
 # Each round starts from `STATE`. Its cases do not need what earlier ones delete.
 #
@@ -438,7 +445,7 @@ ROUNDS = [
         unbounded("XADD log MAXLEN 1 * f v", "$N"),
         Case(
             "timer: the clock is set back while all keys expire",
-            [clock(days=20), TICK, clock(days=0), TICK, ALL_EXPIRED],
+            [clock(days=20), expiry_begins, clock(days=0), ALL_EXPIRED],
         ),
     ],
     [unbounded("XRETENTION SET log MAXBYTES 1", "+OK"), unbounded("UNLINK max[key:%]", ":N")],

@@ -106,6 +106,7 @@ extension Node {
   private mutating func didAppend(batchBytes: Int) {
     space.bytesUntilCheck -= schedule.didAppend(batchBytes: batchBytes)
     appendedBytes &+= batchBytes
+    if batchBytes >= heldBatchBytesMin { isWriterHeld = true }
   }
 
   var isWaitingForSpace: Bool { diskFull?.isWaiting ?? false }

@@ -47,6 +47,11 @@ package struct Node: ~Copyable {
   package var firstPinned = LogIndex.max
   /// The driver sets this between steps, and sends `NodeEvent.unpinned` after raising its index.
   package var archiveHold = ArchiveHold()
+  /// The size from which an appended batch sets `isWriterHeld`.
+  package var heldBatchBytesMin = Int.max
+  /// While this is set, no writer job starts. Receiving a large batch copies it, and so does framing
+  /// it, so the driver polls its sockets in between. It then clears this, and steps the node.
+  package var isWriterHeld = false
   /// The total size of the batches that have been appended since the node started.
   package internal(set) var appendedBytes = 0
   /// The last index of the log when the node started.
@@ -126,7 +131,7 @@ package struct Node: ~Copyable {
   package var boots: [Boot] { engine.manifest.boots }
   /// The time at which the next `NodeEvent.deadline` is due, or `nil` if no timer is running.
   package var deadline: Duration? {
-    var time = Duration.earlier(core.deadline, engine.deadline)
+    var time = Duration.earlier(core.deadline, isWriterHeld ? nil : engine.deadline)
     time = .earlier(time, diskFull?.retryDeadline)
     // A halted node does not scrub or repair.
     if core.roleKind == .halted { return time }
@@ -272,11 +277,11 @@ package struct Node: ~Copyable {
       if let event = repairer.advanceFiles(&state) { step(event) }
       if let request = repairer.advance(&state) { perform(request) }
     }
-    var job = state.engine.nextJob(.writer, now: now)
+    var job = isWriterHeld ? nil : state.engine.nextJob(.writer, now: now)
     // Asking for a writer job can itself complete or fail a request, so poll the engine again after
     // each such call.
     while handleDeferredEvent() || pollStorage() {
-      job = job ?? state.engine.nextJob(.writer, now: now)
+      if !isWriterHeld { job = job ?? state.engine.nextJob(.writer, now: now) }
     }
     if let job { state.effects.append(.execute(.writer, job)) }
     updateWatermarkHints()

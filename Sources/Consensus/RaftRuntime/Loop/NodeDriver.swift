@@ -140,6 +140,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     stage = .member(member)
     member.versions.start(member)
     member.openingPayload = member.openingEntries.noopPayload(of: applier.kind)
+    member.holdWriter(fromBatchBytes: 2 * min(options.node.raft.messageBytesMax, 1 << 20))
     member.archiver?.start(member)
     reporter.started(member.node, at: options.localAddress)
     leadership.publish(Leadership(term: member.node.term))
@@ -291,6 +292,12 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   }
 
   private func scheduleDeadline(_ member: OpenMember) {
+    if member.node.isWriterHeld, !exchange(&member.isReleaseScheduled, with: true) {
+      host.execute(at: host.now + .milliseconds(1)) { [self] in
+        stage.member?.releaseWriter()
+        step(.deadline)
+      }
+    }
     guard let deadline = member.node.deadline, member.timer.arm(for: deadline) else { return }
     host.execute(at: deadline) { [self] in
       stage.member?.timer.fired(for: deadline)

@@ -36,6 +36,8 @@ final class OpenMember: @unchecked Sendable {
   var damage = DamageTracker()
   /// The timer for `Node.deadline`.
   var timer = TimerCoalescer()
+  /// Whether a timer will call `releaseWriter`.
+  var isReleaseScheduled = false
   /// True while the effects of an event are being dispatched.
   var isStepping = false
   /// True once the node has left the `member` stage. This is cheaper to check than the stage.
@@ -79,6 +81,12 @@ final class OpenMember: @unchecked Sendable {
     get { node.archiveHold }
     set { stepper.node.archiveHold = newValue }
   }
+
+  /// See `Node.heldBatchBytesMin`.
+  func holdWriter(fromBatchBytes bytes: Int) { stepper.node.heldBatchBytesMin = bytes }
+
+  /// See `Node.isWriterHeld`.
+  func releaseWriter() { (stepper.node.isWriterHeld, isReleaseScheduled) = (false, false) }
 
   /// See `Node.clock`.
   var clock: LogClock {

@@ -142,8 +142,8 @@ struct ConnectionStateMachine: ~Copyable {
         + client.watches.memoryBytes
   }
 
-  /// The reply whose records are being sent.
-  var streamedReply: StreamedReply? { outbox.awaitedReply }
+  /// The values that keep the unsent replies in memory.
+  var unsentReplies: (Outbox, Remainder?) { (outbox, remainder) }
   /// The memory of a request or transaction of which only the client can supply the rest.
   var incompleteBytes: Int {
     needsInput && !isBusy ? inbox.memoryBytes + (client.transaction?.allocatedBytes ?? 0) : 0

@@ -147,8 +147,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       service.clients.chargeAbandoned(abandonedBytes)
     }
     // Freeing a list of millions of records takes a millisecond, and all clients can leave at once.
-    if let reply = pausedReply ?? connection.streamedReply {
-      service.turns.enqueue(in: .clients) { withExtendedLifetime(reply) {} }
+    if connection.hasUnsentReplies {
+      let replies = connection.unsentReplies
+      service.turns.enqueue(in: .clients) { withExtendedLifetime(replies) {} }
     }
     connection.channelClosed()
     pin.take()?.release()
