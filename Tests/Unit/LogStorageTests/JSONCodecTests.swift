@@ -33,6 +33,33 @@ import Testing
     #expect(try codec.decode(Bytes(encoder.encode(value))) == value, sourceLocation: sourceLocation)
   }
 
+  @Test func commonValuesAreCheckedWithoutEncodingThemAgain() throws {
+    enum Choice: Codable {
+      case none
+      case some(Double, flags: [String: Bool])
+    }
+    struct Contents: Codable {
+      var choices = [Choice.none, .some(2, flags: ["é": true])]
+      var absent: Choice?
+      var rows: [[UInt8?]] = [[], [1, nil]]
+      var names: Set = ["a", "{b},", ""]
+      var date = Date(timeIntervalSince1970: 0.5)
+      var data = Data([255, 255])
+    }
+    struct Probe: Codable {
+      var contents = Contents()
+      func encode(to encoder: any Encoder) throws {
+        var fields = encoder.container(keyedBy: CodingKeys.self)
+        let nested = fields.superEncoder(forKey: .contents)
+        // Only `JSONEncoder` keeps a path.
+        #expect(nested.codingPath.isEmpty)
+        try contents.encode(to: nested)
+      }
+    }
+    let text = try LogCodec.json([String: Contents].self).encode(["contents": Contents()]).text
+    #expect(failure(Probe.self, text) == nil)
+  }
+
   @Test func presentValuesThatAreStoredAsNullAreRefused() throws {
     struct Null: Codable, Equatable {
       init() {}

@@ -72,7 +72,7 @@ extension LogCodec where Value: Codable & SendableMetatype {
     return Self(
       encode: { Bytes(try coder.encode($0)) },
       decodeInPlace: {
-        try coder.decode(Data($0.array), ignoringUnknownFields: ignoringUnknownFields)
+        try coder.decode($0.array, ignoringUnknownFields: ignoringUnknownFields)
       })
   }
 }
