@@ -48,6 +48,7 @@ import Testing
     _ = try shell.apply((1...7000).map { .command(Shell.arguments("SET \($0) v PXAT 99900")) })
     shell.time = 100_000
     #expect(shell.run("KEYS *") == "*0" && shell.keyspace.count > 4000)
+    #expect(shell.keyspace.nextDeadline == 0)
     shell = try shell.restored()
     shell.time = time
     #expect(try shell.exec(["GET 7000", "APPEND 6999 x", "TTL 6999"]) == "*3 $-1 :1 :-1")

@@ -111,6 +111,8 @@ extension Keyspace {
   package var nextDeadline: Int64? {
     guard sweep == nil else { return 0 }
     return switch (keyDeadlines.first?.time, trimDeadlines.first?.time) {
+    // An expired key must be removed even if the time has stepped back since the last entry.
+    case (let a?, _) where a <= clock: 0
     case (let a?, let b?): min(a, b)
     case (let a, let b): a ?? b
     }
