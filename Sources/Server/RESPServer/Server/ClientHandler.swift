@@ -281,7 +281,9 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
     case .send(let chunk): send(chunk)
     case .execute(let batch, let transaction, let ticket):
       let work = batch.isWrite ? ClientOperation.Work.admit(batch) : .read(batch)
-      ClientOperation(work, for: self, ticket, transaction, service).start()
+      let isLarge = batch.memoryBytes >= ClientOperation.largeBatchBytesMin
+      let operation = ClientOperation(work, for: self, ticket, transaction, service)
+      if isLarge { service.turns.run(in: .clients, operation.start) } else { operation.start() }
     case .evaluateReplies(let pending, let ticket):
       ClientOperation(.evaluateReplies(pending), for: self, ticket, nil, service).start()
     case .poll(let request, let ticket):

@@ -104,6 +104,8 @@ final class ClientOperation: @unchecked Sendable {
     case failure(ReplicatedLogError)
   }
 
+  /// From this size, parsing a batch, encoding it and copying it to the log take a turn each.
+  static let largeBatchBytesMin = 1 << 20
   /// The number of small deletions that a node accepts without a margin for them. Another process
   /// can fill the disk at once, and the first deletions after that should not fail.
   private static let exemptDeletionsMax = 16
@@ -187,8 +189,8 @@ final class ClientOperation: @unchecked Sendable {
       work = .write(admitted.encodeEntry(), count: count)
       isSlowWrite = admitted.isSlow
       if isSlowWrite { return service.admission.beginSlowWrite(retry) }
-      // Parsing and encoding a large request take a turn, and so does copying it to the log.
-      if admitted.memoryBytes < 1 << 20 { start() } else { service.turns.run(in: .clients, start) }
+      guard admitted.memoryBytes >= Self.largeBatchBytesMin else { return start() }
+      service.turns.run(in: .clients, start)
     case .wait: service.admission.wait(with: batch, for: self)
     case .check(let limit, let growth):
       // Checks must not repeat forever while other writes move the keyspace across the limit. After
