@@ -60,6 +60,24 @@ import Testing
     #expect(failure(Probe.self, text) == nil)
   }
 
+  @Test func fieldOfOneLayoutIsUnknownInAnother() {
+    struct Long: Codable { var id, amount, fee: Int }
+    struct Short: Codable { var id: Int }
+    struct Either: Codable {
+      let value: any Encodable
+      init(from decoder: any Decoder) throws {
+        do { value = try Long(from: decoder) } catch { value = try Short(from: decoder) }
+      }
+      func encode(to encoder: any Encoder) throws { try value.encode(to: encoder) }
+    }
+    let long = #"{"id": 1, "amount": 5, "fee": 0}"#
+    #expect(failure([Either].self, #"[\#(long), {"id": 2}]"#) == nil)
+    for field in ["amount", "fee"] {
+      let text = #"[\#(long), {"id": 2, "\#(field)": \#(field == "fee" ? 0 : 5)}]"#
+      #expect(failure([Either].self, text)?.contains("`1.\(field)`") == true)
+    }
+  }
+
   @Test func presentValuesThatAreStoredAsNullAreRefused() throws {
     struct Null: Codable, Equatable {
       init() {}

@@ -23,6 +23,8 @@ final class JSONOutline {
   var isRead = false
   /// Whether `allKeys` had to omit this field, which is how an enum overlooks an unknown case.
   var isOmitted = false
+  /// The fields that the latest container was the first to read, and whether its last read threw.
+  var attempt: (fields: [JSONOutline], hasFailed: Bool) = ([], false)
   /// A hash of the path, without the positions of elements.
   private let pathHash: Int
 
@@ -64,15 +66,28 @@ final class JSONOutline {
     }
     let unread = outline.paths { !$0.isRead }
     guard !unread.isEmpty else { return }
-    var known: Set<[Int]> = []
-    try parse(written).visit { path, value in
-      known.insert(value.identity(at: path))
-      return true
+    // Count the occurrences, because another element of an array may have an equal field.
+    var excess: [[Int]: Int] = [:]
+    for (root, change) in [(outline, 1), (try parse(written), -1)] {
+      root.visit { path, value in
+        excess[value.identity(at: path), default: 0] += change
+        return true
+      }
     }
     let lost = unread.filter { path in
-      !known.contains(path.reduce(outline) { $0.children[$1]! }.identity(at: path))
+      excess[path.reduce(outline) { $0.children[$1]! }.identity(at: path)]! > 0
     }
     try reject(lost)
+  }
+
+  /// Starts another container. A type that tries one layout after another keeps nothing of those
+  /// that have failed.
+  func beginAttempt() {
+    for field in attempt.fields where attempt.hasFailed {
+      field.isRead = false
+      field.visit { _, nested in exchange(&nested.isRead, with: false) }
+    }
+    attempt = ([], false)
   }
 
   /// Gives access to the decoder of a whole text, which stays valid after `decode` returns.

@@ -10,7 +10,8 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
   private var isLeaf: Bool { outline?.children.isEmpty ?? true }
 
   func container<Key: CodingKey>(keyedBy type: Key.Type) throws -> KeyedDecodingContainer<Key> {
-    KeyedDecodingContainer(Fields(base: try base.container(keyedBy: type), outline: outline))
+    outline?.beginAttempt()
+    return KeyedDecodingContainer(Fields(base: try base.container(keyedBy: type), outline: outline))
   }
 
   func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
@@ -48,7 +49,12 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     func decodeNil(forKey key: Key) throws -> Bool { try field(key).decodeNil() }
 
     func decode<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value {
-      try field(key).decode(type)
+      do {
+        return try field(key).decode(type)
+      } catch {
+        outline?.attempt.hasFailed = true
+        throw error
+      }
     }
 
     // The protocol's default implementations for these two types always throw.
@@ -85,8 +91,9 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     }
 
     private func read(_ name: String) -> JSONOutline? {
-      let field = outline?.children[.init(stringValue: name)]
-      field?.isRead = true
+      outline?.attempt.hasFailed = false
+      guard let field = outline?.children[.init(stringValue: name)] else { return nil }
+      if !exchange(&field.isRead, with: true) { outline?.attempt.fields.append(field) }
       return field
     }
   }
