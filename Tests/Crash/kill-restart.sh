@@ -8,5 +8,6 @@
 tests=$(dirname "$0")/../Integration
 [[ ${1:---seed=} != --seed=* ]] || set -- 200 "$@"
 [[ $1 =~ ^0*[1-9][0-9]*$ ]] || { echo "usage: $0 [ROUNDS] [--seed=N]" >&2; exit 64; }
-"$tests/run.sh" "$tests/crash/test_kill_restart.py" "--rounds=$1" "${@:2}" &&
+"$tests/run.sh" "$tests"/crash/test_{kill_restart,repacking}.py -k survive_sigkill \
+  "--rounds=$1" "${@:2}" &&
   echo "$1 rounds: no acknowledged entry was lost, changed or reordered"

@@ -39,6 +39,8 @@ struct BackupSource {
       $0
     }
     snapshot = selector.newest
+    try snapshot?.header.requireSameEntries(
+      as: view.epochs, from: view.firstIndex, through: view.lastIndex, in: directory)
     let start = LogPosition(term: view.state.previousTerm, index: view.state.previousIndex)
     let base = snapshot?.header.position ?? LogPosition()
     let usesSnapshots =

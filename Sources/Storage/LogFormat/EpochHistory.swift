@@ -35,6 +35,9 @@ package struct EpochHistory: Hashable, Sendable {
     return history
   }
 
+  /// Returns the epoch of the entry at `index`, or `nil` if the history does not reach back to it.
+  package func epoch(at index: LogIndex) -> Epoch? { epochs.last { $0.firstIndex <= index } }
+
   /// Returns the last index through which two logs are the same, as far as both have entries.
   ///
   /// The result is `LogIndex.max` if they have not diverged, and `nil` if they share no recent epoch.

@@ -174,13 +174,13 @@ public final class SegmentedLog: Sendable {
       directory, options: options.engine, group: options.group, seed: seed)
     let reporter = StorageReporter(options.logger)
     let plan: RecoveryPlan
-    var selector: SnapshotSelector<SnapshotName>?
+    var selector: SnapshotSelector<SnapshotHeader>?
     var findings: [Finding]
     do {
       plan = try LogOpener.open(
         directory, options: options.engine, group: options.group, seed: seed, reporter: reporter
       ) { log throws(LogError) in
-        selector = try StandaloneSnapshots.select(for: log.manifest, in: directory)
+        selector = try StandaloneSnapshots.select(for: log, in: directory)
       }
       findings = plan.findings
       for var finding in selector?.findings ?? [] {
@@ -208,7 +208,7 @@ public final class SegmentedLog: Sendable {
       engine: engine, directory: directory, lock: lock, reporter: reporter.queued())
     try driver.start()
     let snapshots = StandaloneSnapshots(
-      driver, newest: selector?.newest, seed: random.next(), reporter: reporter)
+      driver, newest: selector?.newest?.name, seed: random.next(), reporter: reporter)
     let log = SegmentedLog(driver: driver, snapshots: snapshots, findings: findings)
     try snapshots.recover()
     return log
@@ -406,10 +406,11 @@ public final class SegmentedLog: Sendable {
   /// - Parameter index: The index of the last entry to keep. Pass `firstIndex - 1` to delete all
   ///   entries.
   /// - Throws: `LogError` with `trimmed` if `index` is less than `firstIndex - 1` or
-  ///   `snapshotIndex`, or `outOfRange` if it is greater than `appendedIndex`.
+  ///   `snapshotIndex`, `outOfRange` if it is greater than `appendedIndex`, or `lost` while the
+  ///   log's snapshot is missing.
   public func truncate(after index: LogIndex) async throws(LogError) {
     try await perform { engine throws(LogError) in
-      try snapshots.validateTruncation(after: index)
+      try snapshots.validateTruncation(after: index, of: engine.manifest)
       return try engine.truncate(after: index)
     }
   }
@@ -440,7 +441,7 @@ public final class SegmentedLog: Sendable {
   ) async throws(LogError) -> ClosedRange<LogIndex> {
     if Task.isCancelled { throw .cancelledEarly }
     let receipt = try driver.request { engine throws(LogError) in
-      try snapshots.validateTruncation(after: index)
+      try snapshots.validateTruncation(after: index, of: engine.manifest)
       engine.setTime(fromClock: LogTime(milliseconds: wallClockNow()))
       return try engine.replace(after: index, with: payloads, kind: kind, term: term)
     }

@@ -167,7 +167,7 @@ struct Read: RaftlogCommand {
     var since = since
     let last = range.to ?? .max
     var poller = EntryPoller(
-      directory, view: view, from: range.from, start: first,
+      directory, view: view, from: range.from, start: max(min(first, last), view.firstIndex),
       onWarning: { StandardError.line("raftlog: \($0)") })
     do {
       try poller.run(
@@ -182,6 +182,8 @@ struct Read: RaftlogCommand {
       try output.flush()
       throw error
     }
+    guard let missed = poller.firstMissedIndex else { return }
+    throw LogError(.trimmed, "\(data.path): entry \(missed) was trimmed before it was printed")
   }
 
   /// Skips entries until one has reached `since`.

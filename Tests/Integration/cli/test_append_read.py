@@ -84,6 +84,7 @@ def test_read_starts_at_the_first_entry_at_or_after_a_time(log):
     assert quiet(log.read("--since", b)).lines == ["b", "clock set back", "c"]
     assert log.read("--since", c, "--follow", "--to", 4).lines == ["c"]
     assert quiet(log.read("--since", "9999-01-01T00:00:00+01:00")).lines == []
+    assert log.read("--since", c, "--follow", "--to", 2).lines == []
     for invalid in "noon", "2026-02-31T00:00:00Z", "2026-03-01T00:00:00Zjunk":
         assert "RFC 3339" in log.read("--since", invalid, status=Exit.USAGE).stderr
     assert "either" in log.read("--since", a, "--from", 1, status=Exit.USAGE).stderr

@@ -239,12 +239,12 @@ import Testing
     #expect(truncations == [100] && read == log.entries)
   }
 
-  @Test func tailerReportsATruncationBeforeItsStart() throws {
+  @Test(arguments: [0, 5]) func tailerReportsATruncationBeforeItsStart(kept: Int) throws {
     let log = try Log()
     try log.append(10)
     var tailer = LogTailer(log.fixture.disk, from: 11, of: try log.view()) {}
-    try log.truncate(after: 5)
-    try log.append(7)
+    try log.truncate(after: LogIndex(kept))
+    try log.append(12)
     var (read, truncations) = ([Entry](), [LogIndex]())
     _ = try tailer.poll {
       truncations.append($0)
@@ -252,7 +252,7 @@ import Testing
       read += $0
       return true
     }
-    #expect(truncations == [5] && read == Array(log.entries[5...]))
+    #expect(truncations == [LogIndex(kept)] && read == Array(log.entries[kept...]))
   }
 
   @Test func closeFinishesTheCurrentRepack() throws {

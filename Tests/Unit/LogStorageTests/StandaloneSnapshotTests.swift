@@ -99,6 +99,7 @@ import Testing
     #expect(await logError { try await save(log, 3) }?.firstIndex == 5)
     #expect(log.base.findings.map(\.verdict) == [.snapshotLost])
     #expect(await logError { try await log.trim(before: 6) }?.code == .lost)
+    #expect(await logError { try await log.base.truncate(after: 5) }?.code == .lost)
     try await save(log, 5)
     try await log.trim(before: 6)
   }
@@ -121,7 +122,21 @@ import Testing
     try disk.rename("hidden", to: "snapshot-4-0")
     log = try open(disk)
     #expect(try await log.append(5) == 5)
-    #expect(try await replay(log) == Array(1...5))
+    try await log.base.close()
+    #expect(try await replay(open(disk)) == Array(1...5))
+  }
+
+  @Test(arguments: 1...3) func snapshotOfReplacedEntriesIsRefused(count: Int) async throws {
+    try await populate(disk).base.close()
+    try disk.rename("snapshot-4-0", to: "hidden")
+    let log = try open(disk)
+    try await log.base.truncate(after: 2)
+    for _ in 0..<count { try await log.append(0) }
+    try await log.base.close()
+    try disk.rename("hidden", to: "snapshot-4-0")
+    #expect(await logError { try open(disk) }?.code == .foreign)
+    try disk.remove("snapshot-4-0")
+    #expect(try await replay(open(disk)) == [1, 2] + Array(repeating: 0, count: count))
   }
 
   @Test func snapshotThatFailsVerificationIsNotPublished() async throws {

@@ -94,10 +94,16 @@ public struct LogTailer {
     let current = view.epochs
     let common = epochs.lastCommonIndex(with: current)
     let lastMatch = try history.reconcile(with: view, sameEpochIndex: common ?? 0, in: directory)
-    epochs = current
     var lastValid = min(lastMatch ?? nextIndex - 1, view.lastIndex)
     // Only the epochs show a truncation before the first delivered entry.
-    if history.isEmpty, let common { lastValid = min(lastValid, max(common, view.firstIndex - 1)) }
+    if history.isEmpty, !epochs.epochs.isEmpty, let oldest = current.epochs.first {
+      // Without a common epoch, all current ones are new. If they start too late to explain a
+      // truncation, any entry may have been replaced.
+      let isUnexplained = lastValid + 1 < min(nextIndex, oldest.firstIndex)
+      let unchanged = common ?? (isUnexplained ? 0 : oldest.firstIndex - 1)
+      lastValid = min(lastValid, max(unchanged, view.firstIndex - 1))
+    }
+    epochs = current
     guard lastValid + 1 < nextIndex else { return }
     onTruncation(lastValid)
     nextIndex = lastValid + 1
@@ -128,14 +134,15 @@ public struct LogTailer {
     return true
   }
 
-  /// Adds new frames to the view. On failure, discards the view so that the next poll rescans the
-  /// directory.
+  /// Adds new frames to the view. On failure, discards the view, which forces a new scan.
   private mutating func extend() throws(StorageError) -> Bool {
     do {
       return try view!.extend()
     } catch {
       view = nil
-      throw error
+      // The writer may have deleted the segment since the manifest was read.
+      guard error.isNotFound else { throw error }
+      return false
     }
   }
 

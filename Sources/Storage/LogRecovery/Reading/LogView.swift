@@ -261,9 +261,15 @@ public struct LogView: Sendable {
   }
 
   /// The epochs of a standalone log. They are empty if damage may hide a truncation.
-  var epochs: EpochHistory {
+  package var epochs: EpochHistory {
     guard confirmed.blockingFindings.isEmpty else { return EpochHistory() }
     return diagnosis.evidence.epochs(withActive: active)
+  }
+
+  /// The last entry that a cluster member knows to be committed, or `nil` for a standalone log.
+  package var commitHint: LogIndex? {
+    let evidence = diagnosis.evidence
+    return evidence.isClusterMember ? evidence.watermark.record?.commit.index ?? 0 : nil
   }
 
   /// Returns false if `watermark` proves that the active segment has frames beyond this view.

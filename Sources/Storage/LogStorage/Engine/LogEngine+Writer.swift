@@ -277,9 +277,12 @@ extension LogEngine {
     }
     let record = makeSegmentRecord(
       firstIndex: index + 1, previousTerm: term, capacity: preallocated.bytes)
+    // The entries before the new start are not this log's, so their epochs are unknown.
+    var epochs = EpochHistory()
+    if !isClusterMember { epochs.begin(boot.epochID(frame: 0, of: record.uid), at: index + 1) }
     let update = manifestWriter.prepare(
       [.logStart(index + 1, previousTerm: term)] + manifest.segments.map { .dropped($0.uid) }
-        + [.added(record)], epochs: epochsAfterTruncation(to: 0, frame: 0, of: record.uid))
+        + [.added(record)], epochs: epochs)
     return start(
       .reset(record, update, ticket),
       activationSteps(of: preallocated, as: record) + [.close(appender.fileName)] + update.steps)

@@ -52,15 +52,26 @@ package final class StandaloneSnapshots: Sendable {
     "recovery moves the file to quarantine/, and replay starts at the previous snapshot or entry 1"
 
   /// Selects the snapshot from which a log continues, without modifying the directory.
+  package static func select(
+    for log: OpenedLog, in directory: any StorageDirectory
+  ) throws(LogError) -> SnapshotSelector<SnapshotHeader> {
+    let selector = try select(for: log.manifest, in: directory)
+    try selector.newest?.requireSameEntries(
+      as: log.manifest.epochs, from: log.manifest.firstIndex, through: log.active.end.index,
+      in: directory)
+    return selector
+  }
+
+  /// Selects the newest valid snapshot.
   ///
   /// - Throws: If the directory has snapshots, but no valid one reaches the start of a trimmed log.
   package static func select(
     for manifest: ManifestState, in directory: any StorageDirectory
-  ) throws(LogError) -> SnapshotSelector<SnapshotName> {
-    let selector = try SnapshotSelector(group: manifest.group, in: directory) { $0.header.name }
+  ) throws(LogError) -> SnapshotSelector<SnapshotHeader> {
+    let selector = try SnapshotSelector(group: manifest.group, in: directory) { $0.header }
     let first = manifest.firstIndex
     let hasSnapshots = selector.newest != nil || !selector.corrupt.isEmpty
-    guard hasSnapshots, selector.newest?.index ?? 0 < first - 1 else { return selector }
+    guard hasSnapshots, selector.newest?.name.index ?? 0 < first - 1 else { return selector }
     let reasons = selector.corrupt.map { "\($0.name) is corrupt (\($0.reason)); " }.joined()
     throw LogError(
       selector.corrupt.isEmpty ? .lost : .corrupt,
@@ -114,7 +125,8 @@ package final class StandaloneSnapshots: Sendable {
   // MARK: Protecting entries
 
   /// Throws if a snapshot covers an entry after `index`. The caller holds the driver's mutex.
-  func validateTruncation(after index: LogIndex) throws(LogError) {
+  func validateTruncation(after index: LogIndex, of manifest: ManifestState) throws(LogError) {
+    try requireSnapshot(toDelete: min(index, .max - 1) + 1, of: manifest)
     let covered = state.withLock { max($0.newest?.index ?? 0, $0.pending.max() ?? 0) }
     guard index < covered else { return }
     throw LogError(
@@ -139,17 +151,23 @@ package final class StandaloneSnapshots: Sendable {
 
   /// Throws if a trim would leave a gap after the snapshot. The caller holds the driver's mutex.
   func validateTrim(through index: LogIndex, of manifest: ManifestState) throws(LogError) {
-    if manifest.hasSavedSnapshot, newest == nil, index >= manifest.firstIndex {
-      throw LogError(
-        .lost,
-        "cannot delete entry \(index): the log's snapshot is missing; put back the snapshot file, "
-          + "or save a new snapshot")
-    }
+    try requireSnapshot(toDelete: index, of: manifest)
     guard let covered = state.withLock({ $0.newest?.index ?? $0.pending.min() }), index > covered
     else { return }
     throw LogError(
       .outOfRange,
       "cannot delete entry \(index): the snapshot ends at \(covered); save a newer snapshot first")
+  }
+
+  /// Without the snapshot, it is unknown which entries may be deleted at either end.
+  private func requireSnapshot(toDelete index: LogIndex, of manifest: ManifestState)
+    throws(LogError)
+  {
+    guard manifest.hasSavedSnapshot, newest == nil, index >= manifest.firstIndex else { return }
+    throw LogError(
+      .lost,
+      "cannot delete entry \(index): the log's snapshot is missing; put back the snapshot file, "
+        + "or save a new snapshot")
   }
 
   // MARK: Saving
@@ -311,5 +329,22 @@ package final class StandaloneSnapshots: Sendable {
       LogError(.corrupt, "\(message): \(error.message); check the device, then reopen the log")
     default: LogError(codec: error, message, index: name.index)
     }
+  }
+}
+
+extension SnapshotHeader {
+  /// Throws if the epochs of a standalone log show that this snapshot was made from other entries
+  /// than the log's. It then predates a truncation, or comes from a copy of the directory.
+  package func requireSameEntries(
+    as log: EpochHistory, from first: LogIndex, through last: LogIndex,
+    in directory: any StorageDirectory
+  ) throws(LogError) {
+    let index = min(name.index, last)
+    guard index + 1 >= first, let own = epochs.epoch(at: index), own != log.epoch(at: index) ?? own
+    else { return }
+    throw LogError(
+      .foreign,
+      "\(directory.path)/\(name) was made from another entry \(index) than the log's, before a "
+        + "truncation or in a copy of the directory; move it out of the data directory")
   }
 }

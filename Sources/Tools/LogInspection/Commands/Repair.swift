@@ -260,8 +260,7 @@ struct Repair: InspectCommand {
       if isNode {
         _ = try NodeOpener.dryRun(directory, recovery: &recovery)
       } else {
-        _ = try StandaloneSnapshots.select(
-          for: LogOpener.dryRun(directory).opened.manifest, in: directory)
+        _ = try StandaloneSnapshots.select(for: LogOpener.dryRun(directory).opened, in: directory)
       }
       return nil
     } catch {

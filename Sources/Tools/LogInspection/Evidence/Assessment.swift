@@ -61,8 +61,7 @@ struct Assessment {
         ? NodeOpener.dryRun(directory, recovery: &recovery) : LogOpener.dryRun(directory)
       detected = plan.findings
       if !inspection.isNode {
-        snapshotFindings = try StandaloneSnapshots.select(for: plan.opened.manifest, in: directory)
-          .findings
+        snapshotFindings = try StandaloneSnapshots.select(for: plan.opened, in: directory).findings
         detected += snapshotFindings
       }
     } catch {

@@ -8,7 +8,10 @@ package import LogRecovery
 /// warning.
 package struct EntryPoller {
   private var tailer: LogTailer
-  private let from: LogIndex
+  /// The lowest index to deliver now, and the lowest after any truncation.
+  private var from: (current: LogIndex, lowest: LogIndex)
+  /// The first entry that was trimmed before it could be delivered.
+  package private(set) var firstMissedIndex: LogIndex?
   private let onWarning: (String) -> Void
 
   /// The polling interval. File change notifications cannot be relied on for writes into
@@ -27,10 +30,13 @@ package struct EntryPoller {
     _ directory: any StorageDirectory, view: LogView, from: LogIndex?, start: LogIndex,
     onWarning: @escaping (String) -> Void
   ) {
-    self.from = from ?? 1
+    self.from = (from ?? start, from ?? 1)
     self.onWarning = onWarning
+    // The tailer notices the replacement of entries that it has read, so let it read the last one
+    // before the start, and all that a new leader can replace.
+    let watched = max(min(start - 1, view.commitHint ?? .max), view.firstIndex)
     tailer = LogTailer(
-      directory, from: from ?? start, of: view,
+      directory, from: from ?? watched, of: view,
       pause: { Pause.milliseconds(Self.intervalMilliseconds) })
   }
 
@@ -46,17 +52,21 @@ package struct EntryPoller {
   private mutating func poll(
     _ afterPoll: () throws -> Void, _ onEntries: ([Entry]) throws -> Bool
   ) throws -> Bool {
-    let (from, onWarning) = (from, onWarning)
+    let (lowest, onWarning) = (self.from.lowest, onWarning)
+    var (from, missed) = (self.from.current, firstMissedIndex)
+    defer { (self.from.current, firstMissedIndex) = (from, missed) }
     var next = tailer.nextIndex
     var shouldContinue = true
     let changed = try tailer.poll(
       onTruncation: { last in
         onWarning("the log was truncated after entry \(last)")
         next = last + 1
+        from = max(min(from, next), lowest)
       },
       into: { entries in
         let first = entries[0].index
         if first > next, first > from {
+          missed = missed ?? max(next, from)
           let skipped = RangeFormat.entries(max(next, from), first - 1)
           onWarning("a concurrent trim deleted unread \(skipped)")
         }
