@@ -2,9 +2,9 @@
 extension LogCodec {
   func payload(for value: Value) throws(ReplicatedLogError) -> Bytes {
     do {
-      return try encode(value)
+      return try encodeEntry(value)
     } catch {
-      throw ReplicatedLogError(.codec, "cannot encode \(Value.self): \(error)")
+      throw ReplicatedLogError(.codec, "cannot encode \(Value.self) and decode it again: \(error)")
     }
   }
 

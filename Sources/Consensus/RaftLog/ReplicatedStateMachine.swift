@@ -125,13 +125,6 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
         "the idempotency key has \(count) bytes; use 1 to \(CommandEnvelope.keyBytesMax) bytes")
     }
     let encoded = try codec.payload(for: command)
-    do {
-      // Once it is committed, a command that cannot be decoded would halt every node.
-      _ = try codec.decode(encoded)
-    } catch {
-      throw ReplicatedLogError(
-        .codec, "the codec cannot decode the command that it encoded: \(error)")
-    }
     return CommandEnvelope(key: key.map { Bytes($0) } ?? Bytes(), command: encoded)
   }
 

@@ -37,9 +37,10 @@ public struct TypedLog<Value: Sendable>: Sendable {
 
   private func encode(_ value: Value) throws(LogError) -> Bytes {
     do {
-      return try codec.encode(value)
+      return try codec.encodeEntry(value)
     } catch {
-      throw LogError(codec: error, "nothing was appended because a value cannot be encoded")
+      throw LogError(
+        codec: error, "nothing was appended because a value cannot be encoded and decoded again")
     }
   }
 

@@ -156,7 +156,7 @@ def test_disaster_recovery_drill_from_the_guide(cluster):
     assert "restore points: " in run(*adapt(guide.next(), first)).stdout
     assert "verdict: clean" in run(*adapt(guide.next(), first)).stdout
     dump = run(*adapt(guide.next(), first)).stdout
-    index, time = re.search(r"entry (\d+):.* received (\S+)\n +FLUSHALL", dump).groups()
+    index, time = re.search(r"entry (\d+): term \d+, (\S+),.*\n +FLUSHALL", dump).groups()
     run(*adapt(guide.next(), first, index=int(index) - 1))
     serve(guide.next(), first)
     cluster.wait_until_ready()

@@ -1,4 +1,5 @@
 import LogStorage
+import SimulatedIO
 import TestSupport
 import Testing
 
@@ -76,6 +77,20 @@ import Testing
       let text = #"[\#(long), {"id": 2, "\#(field)": \#(field == "fee" ? 0 : 5)}]"#
       #expect(failure([Either].self, text)?.contains("`1.\(field)`") == true)
     }
+  }
+
+  @Test func valueThatCouldNotBeReadIsNotAppended() async throws {
+    struct Event: Codable {
+      var id = UUID()
+      init() {}
+      init(from decoder: any Decoder) {}
+    }
+    let base = try SegmentedLog.open(SharedDisk(), options: .tiny, seed: 1)
+    let error = await logError {
+      try await TypedLog(base, codec: .json(Event.self)).append(Event())
+    }
+    #expect(error?.code == .codec && base.bounds.lastIndex == 0)
+    try await base.close()
   }
 
   @Test func presentValuesThatAreStoredAsNullAreRefused() throws {

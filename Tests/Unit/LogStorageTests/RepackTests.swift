@@ -121,7 +121,8 @@ import Testing
   }
 
   /// The truncation is written after the given number of background jobs.
-  @Test(arguments: 0..<30) func truncationDuringARepackIsNotUndone(jobs: Int) throws {
+  @Test(arguments: 0..<30, [5, 39] as [LogIndex])
+  func truncationDuringARepackIsNotUndone(jobs: Int, index: LogIndex) throws {
     let log = try Log(paddingBytesMax: .max)
     try log.append(40)
     let fixture = try log.reopened()
@@ -129,7 +130,6 @@ import Testing
       guard let job = fixture.engine.nextJob(.background, now: .zero) else { break }
       try fixture.execute(job, .background)
     }
-    let index = fixture.engine.manifest.segments.last { $0.seal != nil }!.end!.index - 1
     _ = try fixture.engine.truncate(after: index)
     log.entries.removeAll { $0.index > index }
     try fixture.runUntilIdle()

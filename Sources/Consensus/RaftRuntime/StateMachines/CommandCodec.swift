@@ -16,6 +16,9 @@ public struct CommandCodec<Command, Output>: Sendable {
   ///   - output: Serializes the outputs of commands that have an idempotency key. If it is `nil` or
   ///     throws, a repeated command is still not applied again, but fails with `unknownOutput`.
   public init(command: LogCodec<Command>, output: LogCodec<Output>?) {
+    var command = command
+    // Once it is committed, a command that cannot be decoded would halt every node.
+    command.verifiesEntries = true
     self.command = command
     self.output = output
   }

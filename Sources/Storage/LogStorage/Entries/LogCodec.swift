@@ -19,6 +19,8 @@ public struct LogCodec<Value>: Sendable {
   public let encode: @Sendable (Value) throws -> Bytes
   /// Returns the value that a payload represents.
   public let decode: @Sendable (Bytes) throws -> Value
+  /// Whether `encodeEntry` decodes its result. JSON refuses its own output for `let id = UUID()`.
+  package var verifiesEntries = false
 
   /// Creates a codec from two functions, which may be called on any thread.
   ///
@@ -41,6 +43,11 @@ public struct LogCodec<Value>: Sendable {
     self.decode = decodeInPlace
   }
 
+  /// Encodes a value for an append, which must fail if the entry would stop every reader.
+  package func encodeEntry(_ value: Value) throws -> Bytes {
+    try verifiesEntries ? requireDecodable(encode(value)) : encode(value)
+  }
+
   /// Returns `encoded` if it can be decoded. A snapshot that cannot must not replace any entries.
   package func requireDecodable(_ encoded: Bytes) throws -> Bytes {
     _ = try decode(encoded)
@@ -61,7 +68,8 @@ extension LogCodec where Value: Codable & SendableMetatype {
   ///
   /// Decoding throws a `DecodingError` that names the field if a required field is missing, or if
   /// the JSON has a field, at any depth, whose value the type would lose. An older program
-  /// therefore stops instead of building its state from part of a value.
+  /// therefore stops instead of building its state from part of a value. A log refuses to append a
+  /// value that it could not decode.
   ///
   /// - Parameters:
   ///   - type: The type of the values.
@@ -69,10 +77,12 @@ extension LogCodec where Value: Codable & SendableMetatype {
   ///     Never do so for the commands of a state machine, whose replicas could then differ.
   public static func json(_ type: Value.Type, ignoringUnknownFields: Bool = false) -> Self {
     let coder = JSONCoder<Value>()
-    return Self(
+    var codec = Self(
       encode: { Bytes(try coder.encode($0)) },
       decodeInPlace: {
         try coder.decode($0.array, ignoringUnknownFields: ignoringUnknownFields)
       })
+    codec.verifiesEntries = true
+    return codec
   }
 }
