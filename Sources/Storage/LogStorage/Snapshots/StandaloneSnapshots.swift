@@ -89,7 +89,9 @@ package final class StandaloneSnapshots: Sendable {
   {
     guard manifest.hasSavedSnapshot, manifest.firstIndex > 1 else { return nil }
     let files = try LogError.wrapping { try directory.list() }
-    guard !files.contains(where: { SnapshotName($0.name) != nil }) else { return nil }
+    guard !files.contains(where: { $0.isRegular && SnapshotName($0.name) != nil }) else {
+      return nil
+    }
     var finding = Finding(
       deciding: .snapshot(isMissing: true), file: "snapshot-*", firstIndex: 1,
       lastIndex: manifest.previousIndex,
@@ -249,7 +251,7 @@ package final class StandaloneSnapshots: Sendable {
   /// Trims the log through the snapshot before `name`, and removes those that cannot be replayed.
   private func compact(behind name: SnapshotName) throws(LogError) {
     let files = try LogError.wrapping { try directory.list() }
-    let older = files.compactMap { SnapshotName($0.name) }.filter { $0 < name }
+    let older = files.filter(\.isRegular).compactMap { SnapshotName($0.name) }.filter { $0 < name }
     guard let fallback = older.max() else { return }
     try driver.performBlocking { engine throws(LogError) in
       try engine.compact(through: fallback.index)
