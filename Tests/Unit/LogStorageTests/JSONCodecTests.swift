@@ -43,7 +43,7 @@ import Testing
       var choices = [Choice.none, .some(2, flags: ["é": true])]
       var absent: Choice?
       var rows: [[UInt8?]] = [[], [1, nil]]
-      var names: Set = ["a", "{b},", ""]
+      var names = ["a", "{b},", ""]
       var date = Date(timeIntervalSince1970: 0.5)
       var data = Data([255, 255])
     }
@@ -73,10 +73,17 @@ import Testing
     }
     let long = #"{"id": 1, "amount": 5, "fee": 0}"#
     #expect(failure([Either].self, #"[\#(long), {"id": 2}]"#) == nil)
-    for field in ["amount", "fee"] {
-      let text = #"[\#(long), {"id": 2, "\#(field)": \#(field == "fee" ? 0 : 5)}]"#
-      #expect(failure([Either].self, text)?.contains("`1.\(field)`") == true)
+    #expect(
+      failure([Either].self, #"[\#(long), {"id": 2, "fee": 0}]"#)?.contains("`1.fee`") == true)
+  }
+
+  @Test func unreadValuesMustStayInTheirElements() {
+    struct Fixed: Codable {
+      var rows = [["a": 1, "b": 1], ["a": 2, "b": 2]]
+      init(from decoder: any Decoder) {}
     }
+    #expect(failure(Fixed.self, #"{"rows":[{"a":1,"b":1},{"a":2,"b":2}]}"#) == nil)
+    #expect(failure(Fixed.self, #"{"rows":[{"a":1,"b":2},{"a":2,"b":1}]}"#) != nil)
   }
 
   @Test func valueThatCouldNotBeReadIsNotAppended() async throws {

@@ -41,12 +41,41 @@ struct JSONCoder<Value: Codable>: Sendable {
     }
     if ignoringUnknownFields { return value }
     // A value that reproduces its text, in any order, has lost nothing and needs no slow check.
-    let hash = JSONHash(text: bytes).sum
-    if LossCheck.hash(of: value) == hash { return value }
+    if LossCheck.hash(of: value) == JSONHash(text: bytes).sum { return value }
     let written = try encoder.encode(value)
-    if written != text, JSONHash(text: Array(written)).sum != hash {
+    if written != text, written.unorderedHash != text.unorderedHash {
       try JSONOutline.check(Value.self, text: text, written: written)
     }
     return value
+  }
+}
+
+extension Data {
+  /// A hash of JSON text that ignores the order of fields and elements, because a set encodes them
+  /// in any order. The hash of an object or array is the sum of the hashes of its parts.
+  fileprivate var unorderedHash: UInt64 {
+    func mix(_ hash: UInt64, _ value: UInt64) -> UInt64 {
+      let product = (hash ^ value) &* 0x9E37_79B9_7F4A_7C15
+      return product ^ product >> 32
+    }
+    var (sum, part): (UInt64, UInt64) = (0, 0)
+    var enclosing: [(sum: UInt64, part: UInt64)] = []
+    var (isQuoted, isEscaped) = (false, false)
+    for byte in self {
+      switch Unicode.Scalar(byte) {
+      case "[" where !isQuoted, "{" where !isQuoted:
+        enclosing.append((sum, mix(part, UInt64(byte))))
+        (sum, part) = (0, 0)
+      case "]" where !isQuoted, "}" where !isQuoted:
+        let outer = enclosing.popLast() ?? (0, 0)
+        (sum, part) = (outer.sum, mix(outer.part, sum &+ part))
+      case "," where !isQuoted: (sum, part) = (sum &+ part, 0)
+      case let scalar:
+        if scalar == "\"", !isEscaped { isQuoted.toggle() }
+        isEscaped = scalar == "\\" && !isEscaped
+        part = mix(part, UInt64(byte))
+      }
+    }
+    return sum &+ part
   }
 }

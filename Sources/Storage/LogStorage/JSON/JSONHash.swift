@@ -1,9 +1,8 @@
-/// A hash of compact JSON that ignores the order of fields and elements, because a set encodes them
-/// in any order.
+/// A hash of compact JSON that ignores the order of fields.
 ///
-/// It is a sum with one term for each container and each scalar. A term hashes the text of the
-/// enclosing field names and opening brackets, followed by the scalar. `LossCheck` can therefore
-/// compute the same hash from a value, which is much faster than encoding it.
+/// It is a sum with one term for each container and each scalar. A term hashes the enclosing field
+/// names and opening brackets, a comma for each earlier element, and then the scalar. `LossCheck`
+/// can therefore compute the same hash from a value, which is much faster than encoding it.
 final class JSONHash {
   /// The hash of the text that leads to a value.
   struct Path: Equatable {
@@ -27,18 +26,22 @@ final class JSONHash {
   init() {}
 
   init(text: [UInt8]) {
-    var (container, path, enclosing) = (Path(), Path(), [Path]())
+    var (container, path, enclosing) = (Path(), Path(), [(Path, isArray: Bool)]())
     var (isQuoted, isEscaped) = (false, false)
     for byte in text {
       switch Unicode.Scalar(byte) {
       case "[" where !isQuoted, "{" where !isQuoted:
-        enclosing.append(container)
+        enclosing.append((container, byte == UInt8(ascii: "[")))
         path.append(byte)
         add(path)
         container = path
       case "]" where !isQuoted, "}" where !isQuoted, "," where !isQuoted:
         if path != container { add(path) }
-        if byte != UInt8(ascii: ",") { container = enclosing.popLast() ?? Path() }
+        if byte != UInt8(ascii: ",") {
+          container = enclosing.popLast()?.0 ?? Path()
+        } else if enclosing.last?.isArray == true {
+          container.append(byte)
+        }
         path = container
       case let scalar:
         if scalar == "\"", !isEscaped { isQuoted.toggle() }

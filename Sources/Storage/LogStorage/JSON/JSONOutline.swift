@@ -23,8 +23,6 @@ final class JSONOutline {
   var isRead = false
   /// Whether `allKeys` had to omit this field, which is how an enum overlooks an unknown case.
   var isOmitted = false
-  /// The fields that the latest container was the first to read, and whether its last read threw.
-  var attempt: (fields: [JSONOutline], hasFailed: Bool) = ([], false)
   /// A hash of the path, without the positions of elements.
   private let pathHash: Int
 
@@ -78,16 +76,6 @@ final class JSONOutline {
       excess[path.reduce(outline) { $0.children[$1]! }.identity(at: path)]! > 0
     }
     try reject(lost)
-  }
-
-  /// Starts another container. A type that tries one layout after another keeps nothing of those
-  /// that have failed.
-  func beginAttempt() {
-    for field in attempt.fields where attempt.hasFailed {
-      field.isRead = false
-      field.visit { _, nested in exchange(&nested.isRead, with: false) }
-    }
-    attempt = ([], false)
   }
 
   /// Gives access to the decoder of a whole text, which stays valid after `decode` returns.

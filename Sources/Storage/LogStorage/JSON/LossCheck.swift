@@ -48,7 +48,7 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
   private init(in place: Place) { self.place = place.nested }
 
   /// Returns the `JSONHash` of the value's text. The result differs from that if the text has
-  /// escapes or uncommon types, so only a match proves anything.
+  /// escapes, sets or uncommon types, so only a match proves anything.
   static func hash(of value: some Encodable) -> UInt64? {
     let hash = JSONHash()
     return (try? isNull(value, at: Place(hash: hash))).map { _ in hash.sum }
@@ -117,14 +117,20 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
 
   func encodeNil() {
     isNull = true
-    place.add("null")
+    nextPlace().add("null")
   }
   func encode(_ value: some Encodable) throws {
-    (isNull, count) = (try Self.isNull(value, at: place), count + 1)
+    (isNull, count) = (try Self.isNull(value, at: nextPlace()), count + 1)
   }
   // The protocols' default implementations for these two types always throw.
   func encode(_ value: Int128) {}
   func encode(_ value: UInt128) {}
+
+  /// Returns the place of the next element, or of the single value.
+  private func nextPlace() -> Place {
+    defer { place.path.append(UInt8(ascii: ",")) }
+    return place
+  }
 
   private func open(_ bracket: String) {
     guard !exchange(&isContainer, with: true) else { return }
@@ -147,7 +153,7 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
   func nestedUnkeyedContainer() -> any UnkeyedEncodingContainer {
     superEncoder().unkeyedContainer()
   }
-  func superEncoder() -> any Encoder { LossCheck(in: place) }
+  func superEncoder() -> any Encoder { LossCheck(in: nextPlace()) }
 
   private struct Fields<Key: CodingKey>: KeyedEncodingContainerProtocol {
     let place: Place

@@ -10,8 +10,7 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
   private var isLeaf: Bool { outline?.children.isEmpty ?? true }
 
   func container<Key: CodingKey>(keyedBy type: Key.Type) throws -> KeyedDecodingContainer<Key> {
-    outline?.beginAttempt()
-    return KeyedDecodingContainer(Fields(base: try base.container(keyedBy: type), outline: outline))
+    KeyedDecodingContainer(Fields(base: try base.container(keyedBy: type), outline: outline))
   }
 
   func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
@@ -49,12 +48,7 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     func decodeNil(forKey key: Key) throws -> Bool { try field(key).decodeNil() }
 
     func decode<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value {
-      do {
-        return try field(key).decode(type)
-      } catch {
-        outline?.attempt.hasFailed = true
-        throw error
-      }
+      try field(key).decode(type)
     }
 
     // The protocol's default implementations for these two types always throw.
@@ -91,9 +85,8 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     }
 
     private func read(_ name: String) -> JSONOutline? {
-      outline?.attempt.hasFailed = false
-      guard let field = outline?.children[.init(stringValue: name)] else { return nil }
-      if !exchange(&field.isRead, with: true) { outline?.attempt.fields.append(field) }
+      let field = outline?.children[.init(stringValue: name)]
+      field?.isRead = true
       return field
     }
   }
