@@ -12,6 +12,11 @@ import Testing
     }
   }
 
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"), arguments: [8_207_805, 8_213_912])
+  func leaderForwardsTheEndOfABatchThatAPeerRepacked(seed: UInt64) {
+    #expect(ClusterExplorer(seed: seed, steps: 5000).run().violation == nil)
+  }
+
   @Test func sameSeedOrReplayProducesSameHistory() {
     for seed in 1...10 as ClosedRange<UInt64> {
       let explorer = ClusterExplorer(seed: seed, steps: 500)

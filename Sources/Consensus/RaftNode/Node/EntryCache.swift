@@ -87,10 +87,15 @@ extension StoredBatch {
 
   /// Returns a batch that ends at `indices.upperBound`, for sending or writing.
   ///
-  /// If the stored batch contains later entries, it is re-encoded without them.
-  func trimmedBatch() throws(FormatError) -> Batch {
-    guard indices.upperBound < batch.header.lastIndex else { return batch }
-    let entries = try batch.entries(in: batch.header.firstIndex...indices.upperBound)
+  /// If the stored batch contains later entries, it is re-encoded without them. Only the first batch
+  /// of a packet may contain earlier entries. Any stored batch can have some, if it came from a
+  /// peer that had repacked its log.
+  func trimmedBatch(isFirst: Bool = true) throws(FormatError) -> Batch {
+    let first = isFirst ? batch.header.firstIndex : indices.lowerBound
+    guard first > batch.header.firstIndex || indices.upperBound < batch.header.lastIndex else {
+      return batch
+    }
+    let entries = try batch.entries(in: first...indices.upperBound)
     return try Batch(encoding: entries, group: batch.header.group)
   }
 }

@@ -227,7 +227,9 @@ extension Node {
     state.haltingOnCorruption { () throws(FormatError) in
       var result: [Batch] = []
       result.reserveCapacity(batches.count)
-      for batch in batches { result.append(try batch.clamped(to: indices).trimmedBatch()) }
+      for batch in batches {
+        result.append(try batch.clamped(to: indices).trimmedBatch(isFirst: result.isEmpty))
+      }
       return result
     }
   }

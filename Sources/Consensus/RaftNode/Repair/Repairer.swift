@@ -473,7 +473,7 @@ struct Repairer: ~Copyable {
   ) {
     let outgoing = node.haltingOnCorruption { () throws(FormatError) in
       var result: [Batch] = []
-      for batch in batches { result.append(try batch.trimmedBatch()) }
+      for batch in batches { result.append(try batch.trimmedBatch(isFirst: result.isEmpty)) }
       return result
     }
     guard let outgoing else { return }
