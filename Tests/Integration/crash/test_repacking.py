@@ -196,7 +196,7 @@ def test_repacking_is_cheap_and_speeds_up_replay():
 @pytest.mark.benchmark
 @pytest.mark.linux
 def test_seek_by_time_reads_little_of_a_large_log(log):
-    writer = StreamingWriter(log, "--codec", "none", "--sync", "never")
+    writer = StreamingWriter(log, "--codec", "none")
     chunk = (b"x" * 999 + b"\n") * 10_000
     for number in range(1000):
         if number == 600:

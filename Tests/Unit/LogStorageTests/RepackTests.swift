@@ -121,7 +121,7 @@ import Testing
   }
 
   /// The truncation is written after the given number of background jobs.
-  @Test(arguments: 0..<30, [5, 39] as [LogIndex])
+  @Test(arguments: 0..<30, [5, 38] as [LogIndex])
   func truncationDuringARepackIsNotUndone(jobs: Int, index: LogIndex) throws {
     let log = try Log(paddingBytesMax: .max)
     try log.append(40)
