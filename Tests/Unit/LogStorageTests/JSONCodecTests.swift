@@ -34,33 +34,6 @@ import Testing
     #expect(try codec.decode(Bytes(encoder.encode(value))) == value, sourceLocation: sourceLocation)
   }
 
-  @Test func commonValuesAreCheckedWithoutEncodingThemAgain() throws {
-    enum Choice: Codable {
-      case none
-      case some(Double, flags: [String: Bool])
-    }
-    struct Contents: Codable {
-      var choices = [Choice.none, .some(2, flags: ["é": true])]
-      var absent: Choice?
-      var rows: [[UInt8?]] = [[], [1, nil]]
-      var names = ["a", "{b},", ""]
-      var date = Date(timeIntervalSince1970: 0.5)
-      var data = Data([255, 255])
-    }
-    struct Probe: Codable {
-      var contents = Contents()
-      func encode(to encoder: any Encoder) throws {
-        var fields = encoder.container(keyedBy: CodingKeys.self)
-        let nested = fields.superEncoder(forKey: .contents)
-        // Only `JSONEncoder` keeps a path.
-        #expect(nested.codingPath.isEmpty)
-        try contents.encode(to: nested)
-      }
-    }
-    let text = try LogCodec.json([String: Contents].self).encode(["contents": Contents()]).text
-    #expect(failure(Probe.self, text) == nil)
-  }
-
   @Test func fieldOfOneLayoutIsUnknownInAnother() {
     struct Long: Codable { var id, amount, fee: Int }
     struct Short: Codable { var id: Int }
@@ -77,13 +50,14 @@ import Testing
       failure([Either].self, #"[\#(long), {"id": 2, "fee": 0}]"#)?.contains("`1.fee`") == true)
   }
 
-  @Test func unreadValuesMustStayInTheirElements() {
-    struct Fixed: Codable {
-      var rows = [["a": 1, "b": 1], ["a": 2, "b": 2]]
-      init(from decoder: any Decoder) {}
-    }
-    #expect(failure(Fixed.self, #"{"rows":[{"a":1,"b":1},{"a":2,"b":2}]}"#) == nil)
-    #expect(failure(Fixed.self, #"{"rows":[{"a":1,"b":2},{"a":2,"b":1}]}"#) != nil)
+  /// The value of such a field can depend on the clock, the host or the release.
+  @Test func fieldThatTheTypeWritesButNeverReadsIsRefused() throws {
+    let text = try LogCodec.json(Constant.self).encode(Constant(tags: [1])).text
+    #expect(failure(Constant.self, text)?.contains("`format`") == true)
+  }
+
+  @Test func keysThatADictionaryWouldMergeAreRefused() {
+    #expect(failure([String: Int].self, "{\"\u{e9}\":1,\"e\u{301}\":2}") != nil)
   }
 
   @Test func valueThatCouldNotBeReadIsNotAppended() async throws {
@@ -169,7 +143,6 @@ import Testing
     (#"{"id":1,"action":{"new":{},"stop":{}}}"#, "action.new"),
     (#"{"id":1,"range":[1,2,3]}"#, "range.2"),
     (#"{"id":1,"shape":{"kind":"circle","radius":1,"side":2}}"#, "shape.side"),
-    (#"{"id":1,"constant":{"format":1,"tags":[],"new":0}}"#, "constant.new"),
     (#"{"id":1,"constant":{"format":2,"tags":[]}}"#, "constant.format"),
   ])
   func unknownFieldIsAnError(json: String, path: String) throws {
@@ -201,11 +174,10 @@ import Testing
 
   @Test(arguments: [
     #"{"id":1,"item":null,"list":[null,{"name":"a","note":null}]}"#,
-    #"{"id":1,"constant":{"tags":[3,1,2,5,4,6],"format":1}}"#,
     #"{"id":1,"shape":{"kind":"square","length":2,"color":{"name":"red"}}}"#,
     #"{"id":1e2}"#,
   ])
-  func fieldThatTheTypeReadsOrWritesIsKnown(json: String) {
+  func fieldThatTheTypeReadsIsKnown(json: String) {
     #expect(failure(Order.self, json) == nil)
   }
 
@@ -266,7 +238,7 @@ import Testing
     try expectRoundTrip(Dictionary(uniqueKeysWithValues: zip(items, 0...)))
     try expectRoundTrip(Dictionary(uniqueKeysWithValues: zip(-25..<25, items)))
     try expectRoundTrip(["a\"\n\u{1}": [:], "": ["é": Int?.none]])
-    try expectRoundTrip(Set((0..<20).map { Constant(tags: Set(0..<$0)) }))
+    try expectRoundTrip(Set((0..<20).map { Set(0..<$0) }))
     try expectRoundTrip([Action.stop, .add(items[0]), .move(to: nil), .move(to: 1)])
     try expectRoundTrip([Shape.circle(1), .square(2)])
     try expectRoundTrip([NumberOrText.number(1), .text("1")])

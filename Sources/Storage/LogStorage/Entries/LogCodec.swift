@@ -67,7 +67,7 @@ extension LogCodec where Value: Codable & SendableMetatype {
   /// one with more than 512 levels of nested values and optionals.
   ///
   /// Decoding throws a `DecodingError` that names the field if a required field is missing, or if
-  /// the JSON has a field, at any depth, whose value the type would lose. An older program
+  /// the JSON has a field, at any depth, that the type does not read. An older program
   /// therefore stops instead of building its state from part of a value. A log refuses to append a
   /// value that it could not decode.
   ///

@@ -4,7 +4,7 @@
   import Foundation
 #endif
 
-/// Converts values with Foundation's JSON coders, and reports the fields that decoding would drop.
+/// Converts values with Foundation's JSON coders, and requires a type to read every stored field.
 struct JSONCoder<Value: Codable>: Sendable {
   private let encoder = JSONEncoder()
   private let decoder = JSONDecoder()
@@ -22,10 +22,10 @@ struct JSONCoder<Value: Codable>: Sendable {
   }
 
   func decode(_ bytes: [UInt8], ignoringUnknownFields: Bool) throws -> Value {
-    let text = Data(bytes)
-    let value: Value
     do {
-      value = try decoder.decode(Value.self, from: text)
+      if ignoringUnknownFields { return try decoder.decode(Value.self, from: Data(bytes)) }
+      let count = ReadFields.count(in: bytes)
+      return try decoder.decode(Complete.self, from: Data(bytes), configuration: count).value
     } catch DecodingError.keyNotFound(let key, let context) {
       let message =
         "the stored JSON has no value for the property `\((context.codingPath + [key]).dotted)`; "
@@ -34,48 +34,46 @@ struct JSONCoder<Value: Codable>: Sendable {
         + "the property nil until migrate(to:) sets it, or the replicas will differ"
       throw DecodingError.keyNotFound(
         key, .init(codingPath: context.codingPath, debugDescription: message))
-    } catch DecodingError.typeMismatch(let type, let context) {
-      // `JSONDecoder` reports an unknown enum case like this, without its name.
-      try JSONOutline.check(Value.self, text: text, written: text)
-      throw DecodingError.typeMismatch(type, context)
     }
-    if ignoringUnknownFields { return value }
-    // A value that reproduces its text, in any order, has lost nothing and needs no slow check.
-    if LossCheck.hash(of: value) == JSONHash(text: bytes).sum { return value }
-    let written = try encoder.encode(value)
-    if written != text, written.unorderedHash != text.unorderedHash {
-      try JSONOutline.check(Value.self, text: text, written: written)
+  }
+
+  /// A value that has read all fields and elements of its text.
+  private struct Complete: DecodableWithConfiguration {
+    let value: Value
+
+    init(from root: any Decoder, configuration count: Int?) throws {
+      let read = ReadFields()
+      do {
+        value = try TrackingDecoder(base: root, read: read).decode(Value.self)
+      } catch DecodingError.typeMismatch(let type, let context) {
+        // An enum reports an unknown case like this, without its name.
+        throw try read.unknownCase(at: context.codingPath[...]).map(unknownField)
+          ?? .typeMismatch(type, context)
+      }
+      if read.count == count { return }
+      let message = "the text is not UTF-8, or an object has an invalid or repeated field name"
+      throw try read.firstUnread(in: root).map(unknownField)
+        ?? .dataCorrupted(.init(codingPath: [], debugDescription: message))
     }
-    return value
   }
 }
 
-extension Data {
-  /// A hash of JSON text that ignores the order of fields and elements, because a set encodes them
-  /// in any order. The hash of an object or array is the sum of the hashes of its parts.
-  fileprivate var unorderedHash: UInt64 {
-    func mix(_ hash: UInt64, _ value: UInt64) -> UInt64 {
-      let product = (hash ^ value) &* 0x9E37_79B9_7F4A_7C15
-      return product ^ product >> 32
-    }
-    var (sum, part): (UInt64, UInt64) = (0, 0)
-    var enclosing: [(sum: UInt64, part: UInt64)] = []
-    var (isQuoted, isEscaped) = (false, false)
-    for byte in self {
-      switch Unicode.Scalar(byte) {
-      case "[" where !isQuoted, "{" where !isQuoted:
-        enclosing.append((sum, mix(part, UInt64(byte))))
-        (sum, part) = (0, 0)
-      case "]" where !isQuoted, "}" where !isQuoted:
-        let outer = enclosing.popLast() ?? (0, 0)
-        (sum, part) = (outer.sum, mix(outer.part, sum &+ part))
-      case "," where !isQuoted: (sum, part) = (sum &+ part, 0)
-      case let scalar:
-        if scalar == "\"", !isEscaped { isQuoted.toggle() }
-        isEscaped = scalar == "\\" && !isEscaped
-        part = mix(part, UInt64(byte))
+private func unknownField(_ path: [any CodingKey]) -> DecodingError {
+  let message =
+    "this program does not know the field `\(path.dotted)`; run the program that wrote it or a "
+    + "newer one. If the property is a `let` with an initial value, make it a `var`. If it is "
+    + "derived or was removed, decode and discard it in init(from:)"
+  return .dataCorrupted(.init(codingPath: path, debugDescription: message))
+}
+
+extension [any CodingKey] {
+  /// The path in the form `items.0.price`. `JSONDecoder` calls the first element `Index 0`.
+  fileprivate var dotted: String {
+    map { key in
+      guard let index = key.intValue, key.stringValue == "Index \(index)" else {
+        return key.stringValue
       }
-    }
-    return sum &+ part
+      return "\(index)"
+    }.joined(separator: ".")
   }
 }

@@ -1,57 +1,70 @@
-/// Forwards to a decoder of `JSONDecoder`, and marks the values that a type reads in an outline.
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
+/// Forwards to a decoder of `JSONDecoder`, and records the fields and elements that a type reads.
 struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
   let base: any Decoder
-  /// The outline of the value, or `nil` if the text has no such value.
-  let outline: JSONOutline?
+  let read: ReadFields
 
   var codingPath: [any CodingKey] { base.codingPath }
   var userInfo: [CodingUserInfoKey: Any] { base.userInfo }
 
-  private var isLeaf: Bool { outline?.children.isEmpty ?? true }
-
   func container<Key: CodingKey>(keyedBy type: Key.Type) throws -> KeyedDecodingContainer<Key> {
-    KeyedDecodingContainer(Fields(base: try base.container(keyedBy: type), outline: outline))
+    KeyedDecodingContainer(Fields(base: try base.container(keyedBy: type), owner: self))
   }
 
   func unkeyedContainer() throws -> any UnkeyedDecodingContainer {
-    Elements(base: try base.unkeyedContainer(), outline: outline)
+    Elements(base: try base.unkeyedContainer(), read: read)
   }
 
-  func singleValueContainer() throws -> any SingleValueDecodingContainer {
-    isLeaf ? try base.singleValueContainer() : self
-  }
-
+  func singleValueContainer() -> any SingleValueDecodingContainer { self }
   func decodeNil() -> Bool { (try? base.singleValueContainer().decodeNil()) ?? false }
 
   func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
-    // The initializer of a primitive type would call this method again.
-    let isPrimitive = type == String.self || type == Bool.self || type is any Numeric.Type
-    return isLeaf || isPrimitive
-      ? try base.singleValueContainer().decode(type) : try Value(from: self)
+    isJSONScalar(type) ? try base.singleValueContainer().decode(type) : try type.init(from: self)
   }
 
-  /// The fields of an object. Looking up a field counts as reading it.
+  // The protocols' default implementations for these two types always throw.
+  func decode(_ type: Int128.Type) throws -> Int128 { try .init(from: base) }
+  func decode(_ type: UInt128.Type) throws -> UInt128 { try .init(from: base) }
+
+  /// The fields of an object. Finding the name of a field counts as reading it, but not its parts.
   private struct Fields<Key: CodingKey>: KeyedDecodingContainerProtocol {
     let base: KeyedDecodingContainer<Key>
-    let outline: JSONOutline?
+    let owner: TrackingDecoder
 
     var codingPath: [any CodingKey] { base.codingPath }
 
     var allKeys: [Key] {
-      for (key, field) in outline?.children ?? [:] where Key(stringValue: key.stringValue) == nil {
-        field.isOmitted = true
-      }
-      return base.allKeys
+      let keys = base.allKeys
+      if keys.isEmpty { owner.read.unknownCase = owner.base }
+      // A key type can change the name, as from "01" to "1".
+      for key in keys { _ = contains(key) }
+      return keys
     }
 
-    func contains(_ key: Key) -> Bool { read(key.stringValue) != nil }
-    func decodeNil(forKey key: Key) throws -> Bool { try field(key).decodeNil() }
+    func contains(_ key: Key) -> Bool { base.contains(key) && mark(key, true) }
+    func decodeNil(forKey key: Key) throws -> Bool { mark(key, try base.decodeNil(forKey: key)) }
 
     func decode<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value {
-      try field(key).decode(type)
+      isJSONScalar(type)
+        ? mark(key, try base.decode(type, forKey: key)) : try type.init(from: field(key))
     }
 
-    // The protocol's default implementations for these two types always throw.
+    // These overloads of the base are several times faster than the generic one.
+    func decodeIfPresent(_ type: String.Type, forKey key: Key) throws -> String? {
+      contains(key) ? try base.decodeIfPresent(type, forKey: key) : nil
+    }
+    func decode(_ type: Int.Type, forKey key: Key) throws -> Int {
+      mark(key, try base.decode(type, forKey: key))
+    }
+    func decode(_ type: String.Type, forKey key: Key) throws -> String {
+      mark(key, try base.decode(type, forKey: key))
+    }
+
     func decode(_ type: Int128.Type, forKey key: Key) throws -> Int128 {
       try .init(from: field(key))
     }
@@ -70,31 +83,32 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     }
 
     func superDecoder() throws -> any Decoder {
-      TrackingDecoder(base: try base.superDecoder(), outline: read("super"))
+      try owner.container(keyedBy: ReadFields.AnyKey.self)
+        .superDecoder(forKey: .init(stringValue: "super"))
     }
 
     func superDecoder(forKey key: Key) throws -> any Decoder {
-      TrackingDecoder(base: try base.superDecoder(forKey: key), outline: read(key.stringValue))
+      try base.contains(key) ? field(key) : base.superDecoder(forKey: key)
     }
 
     private func field(_ key: Key) throws -> TrackingDecoder {
-      guard let field = read(key.stringValue) else {
+      guard base.contains(key) else {
         throw DecodingError.keyNotFound(key, .init(codingPath: codingPath, debugDescription: ""))
       }
-      return TrackingDecoder(base: try base.superDecoder(forKey: key), outline: field)
+      let position = owner.read.mark(field: key.stringValue)
+      return TrackingDecoder(base: try base.superDecoder(forKey: key), read: owner.read[position])
     }
 
-    private func read(_ name: String) -> JSONOutline? {
-      let field = outline?.children[.init(stringValue: name)]
-      field?.isRead = true
-      return field
+    private func mark<Value>(_ key: Key, _ value: Value) -> Value {
+      owner.read.mark(field: key.stringValue)
+      return value
     }
   }
 
   /// The elements of an array. A call that throws does not advance to the next element.
   private struct Elements: UnkeyedDecodingContainer {
     var base: any UnkeyedDecodingContainer
-    let outline: JSONOutline?
+    let read: ReadFields
 
     var codingPath: [any CodingKey] { base.codingPath }
     var count: Int? { base.count }
@@ -102,15 +116,19 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     var currentIndex: Int { base.currentIndex }
 
     mutating func decodeNil() throws -> Bool {
-      outline?.children[.init(intValue: currentIndex)]?.isRead = true
-      return try base.decodeNil()
+      guard try base.decodeNil() else { return false }
+      read.mark(element: currentIndex - 1)
+      return true
     }
 
     mutating func decode<Value: Decodable>(_ type: Value.Type) throws -> Value {
-      try next { try $0.decode(type) }
+      guard isJSONScalar(type) else { return try next(type.init) }
+      let value =
+        try type == String.self ? base.decode(String.self) as! Value : base.decode(type)
+      read.mark(element: currentIndex - 1)
+      return value
     }
 
-    // The protocol's default implementations for these two types always throw.
     mutating func decode(_ type: Int128.Type) throws -> Int128 { try next(Int128.init) }
     mutating func decode(_ type: UInt128.Type) throws -> UInt128 { try next(UInt128.init) }
 
@@ -127,12 +145,20 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     mutating func superDecoder() throws -> any Decoder { try next { $0 } }
 
     private mutating func next<Value>(_ body: (TrackingDecoder) throws -> Value) throws -> Value {
-      let element = outline?.children[.init(intValue: currentIndex)]
-      element?.isRead = true
       var advanced = base
-      let value = try body(TrackingDecoder(base: advanced.superDecoder(), outline: element))
+      let element = try advanced.superDecoder()
+      let value = try body(.init(base: element, read: read[read.mark(element: currentIndex)]))
       base = advanced
       return value
     }
   }
+}
+
+/// Returns whether Foundation's JSON coders convert a type themselves. A cast would be slower.
+func isJSONScalar(_ type: Any.Type) -> Bool {
+  type == String.self || type == Int.self || type == Bool.self || type == Double.self
+    || type == Data.self || type == URL.self || type == Decimal.self || type == Float.self
+    || type == Int8.self || type == Int16.self || type == Int32.self || type == Int64.self
+    || type == UInt.self || type == UInt8.self || type == UInt16.self || type == UInt32.self
+    || type == UInt64.self
 }
