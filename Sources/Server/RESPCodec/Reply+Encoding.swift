@@ -70,6 +70,8 @@ extension ByteWriter {
     var text = text
     text.withUTF8 { line in
       unsafe bytes(line.span.bytes)
+      // Unlike the loop below, this one is vectorized.
+      guard unsafe line.reduce(UInt8.max, min) <= 0x0D else { return }
       for i in 0..<line.count where unsafe line[i] == 0x0A || line[i] == 0x0D {
         replace(at: start + i, with: UInt8(ascii: " "))
       }
