@@ -188,7 +188,7 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   ///     The leader trims whole segments, so it keeps up to two segments more; see
   ///     `EngineOptions.segmentBytes`.
   ///   - age: How long to keep an entry after its `LogEntry.time`, or `nil` for no limit. An entry
-  ///     is kept until its whole batch is that old, which after repacking can take twice as long.
+  ///     may be kept about 2% longer.
   /// - Throws: The errors of `append`, or `invalidRequest` if a limit is not positive.
   public func setRetention(bytes: Int? = nil, age: Duration? = nil) async throws(ReplicatedLogError)
   {

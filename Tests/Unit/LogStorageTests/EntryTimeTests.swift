@@ -40,7 +40,7 @@ import Testing
   }
 
   @Test(arguments: 1...20 as ClosedRange<UInt64>)
-  func seekStopsInTheBatchOfTheFirstEntryAtATime(seed: UInt64) throws {
+  func seekStopsAtTheFirstEntryAtATime(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var (fixture, clock) = (try EngineFixture(), Self.start)
     let truncates = seed.isMultiple(of: 2)
@@ -64,9 +64,9 @@ import Testing
     for time in [.epoch, .max] + entries.flatMap({ [$0.time, $0.time + .milliseconds(1)] }) {
       let expected = entries.first { $0.time >= time }?.index ?? view.lastIndex + 1
       let found = fixture.engine.timeSeek.startIndex(for: time, in: fixture.disk)
-      // A batch has up to three entries. A truncated one can stop the search earlier.
+      // A truncated batch can stop the search earlier.
       try #require(view.firstIndex <= found && found <= expected)
-      try #require(truncates || found <= view.firstIndex + 2 || expected - found <= 2)
+      try #require(truncates || found == expected)
       try #require(view.startIndex(for: time) == found)
     }
   }

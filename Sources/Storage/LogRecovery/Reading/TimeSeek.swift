@@ -3,9 +3,8 @@ package import LogIO
 
 /// Finds where to start reading in order to reach the first entry at or after a time.
 ///
-/// The result is a lower bound: every entry before it is earlier. The reader skips the remaining
-/// earlier entries, which are normally in one batch. If the search meets damage, it stops there, so
-/// that the read reports or repairs the damage as usual.
+/// Every entry before the result is earlier. If the search meets damage, it stops there, so that the
+/// read reports or repairs the damage as usual. The reader then skips the remaining earlier entries.
 package struct TimeSeek: Sendable {
   /// A segment and the entries that it provides.
   package struct Segment: Sendable {
@@ -53,7 +52,7 @@ package struct TimeSeek: Sendable {
     return start
   }
 
-  /// Advances `start` past the batches that end before `time`. Reads only batch headers.
+  /// Advances `start` past the entries before `time`. Reads batch headers and one batch.
   ///
   /// - Returns: Whether the search continues in the next segment.
   private func skipBatches(
@@ -70,6 +69,7 @@ package struct TimeSeek: Sendable {
     // A truncation that ended the segment is not in its batch index.
     batches = batches[..<batches.partitioningIndex { $0.firstIndex > segment.lastIndex }]
     var isRestAfterLimit = false
+    var reached: BatchLocation?
     while let first = batches.first {
       let isOrdered = segment.statistics.isOrdered
       let probe = isOrdered ? batches.startIndex + batches.count / 2 : batches.startIndex
@@ -81,8 +81,18 @@ package struct TimeSeek: Sendable {
         batches = batches[(probe + 1)...]
         if last < time { start = next }
       } else {
+        reached = batches[probe]
         (batches, isRestAfterLimit) = (batches[..<probe], last > limit)
       }
+    }
+    // A repacked batch can span days.
+    if let reached, reached.firstIndex <= next, next <= segment.lastIndex {
+      let entries = try reader.entries(
+        at: reached, in: next...min(reached.lastIndex, segment.lastIndex))
+      if let last = entries.last(where: { $0.time < time }) {
+        (start, next) = (last.index + 1, last.index + 1)
+      }
+      if entries.contains(where: { $0.time >= time && $0.time <= limit }) { return false }
     }
     return isRestAfterLimit || next > segment.lastIndex
   }
