@@ -40,7 +40,8 @@ struct BackupSource {
     }
     snapshot = selector.newest
     try snapshot?.header.requireSameEntries(
-      as: view.epochs, from: view.firstIndex, through: view.lastIndex, in: directory)
+      as: view.epochs ?? EpochHistory(), from: view.firstIndex, through: view.lastIndex,
+      in: directory)
     let start = LogPosition(term: view.state.previousTerm, index: view.state.previousIndex)
     let base = snapshot?.header.position ?? LogPosition()
     let usesSnapshots =

@@ -321,12 +321,13 @@ struct LogFixture {
   @discardableResult
   mutating func roll(isSealed: Bool) throws -> SegmentFixture {
     let ended = segment
-    let scan = try ended.scan()
+    let (scan, epochs) = (try ended.scan(), try diagnose().evidence.epochs)
     let next = try makeNextSegment()
-    try appendEdit([
-      .ended(ended.header.uid, scan.end(at: scan.end.ordinal), hasDiscardedTail: false),
-      .added(SegmentRecord(header: next.header, capacity: next.capacity)),
-    ])
+    try appendEdit(
+      [
+        .ended(ended.header.uid, scan.end(at: scan.end.ordinal), hasDiscardedTail: false),
+        .added(SegmentRecord(header: next.header, capacity: next.capacity)),
+      ] + (epochs == state.epochs ? [] : [.epochs(epochs)]))
     segment = next
     guard isSealed else { return ended }
     let footer = scan.footer.encoded(header: ended.header)

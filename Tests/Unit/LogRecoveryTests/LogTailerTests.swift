@@ -4,7 +4,14 @@ import LogIO
 import LogRecovery
 import LogStorage
 import SimulatedIO
+import TestSupport
 import Testing
+
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
 
 /// The entries and truncations that a tailer delivered in one poll.
 private struct PollResult: Equatable {
@@ -145,6 +152,57 @@ private func smallSegmentOptions() -> LogOptions {
     #expect(result.indices == Array(5...60))
     #expect(result.payloads.map(\.text) == (5...60).map { "new \($0)" })
     try await log.close()
+  }
+
+  @Test(arguments: [3, 5, 9]) func divergedCopyIsReportedAsTruncation(count: Int) async throws {
+    let (original, copy) = (TemporaryDirectory(), TemporaryDirectory())
+    let (source, target) = (
+      try POSIXDirectory(path: copy.path), try POSIXDirectory(path: original.path)
+    )
+    func append(_ text: String, _ count: Int, to path: String) async throws {
+      try await SegmentedLog.withLog(at: path, options: smallSegmentOptions()) { log in
+        _ = try await log.append(contentsOf: Array(repeating: text.utf8, count: count))
+      }
+    }
+    func copyFiles(_ from: POSIXDirectory, _ to: POSIXDirectory) throws {
+      for name in try from.list().map(\.name) {
+        try Data(contentsOf: URL(filePath: "\(from.path)/\(name)"))
+          .write(to: URL(filePath: "\(to.path)/\(name)"))
+      }
+    }
+    try await append("common", 2, to: original.path)
+    try copyFiles(target, source)
+    try await append("original", 5, to: original.path)
+    try await append("copy", count, to: copy.path)
+    var tailer = LogTailer(target, from: 1)
+    #expect(try tailer.pollOnce().indices == Array(1...7))
+    try copyFiles(source, target)
+    let result = try tailer.pollOnce()
+    #expect(result.truncations == [2])
+    #expect(result.payloads.map(\.text) == Array(repeating: "copy", count: count))
+  }
+
+  @Test func truncationIsReportedAfterItsEntriesAreTrimmed() async throws {
+    let disk = SharedDisk()
+    let log = try SegmentedLog.open(disk, options: smallSegmentOptions(), seed: 1)
+    for i in 1...10 { try await log.append(Bytes("entry \(i)")) }
+    var tailer = LogTailer(disk, from: 1)
+    #expect(try tailer.pollOnce().indices == Array(1...10))
+    try await log.truncate(after: 4)
+    for i in 5...11 { try await log.append(Bytes("new \(i)")) }
+    try await log.trim(before: 11)
+    try await log.close()
+    let result = try tailer.pollOnce()
+    #expect(result.truncations == [4] && result.indices == [11])
+  }
+
+  @Test(arguments: [true, false]) func pollThrowsIfTheLogIsGone(keepsSegments: Bool) throws {
+    var (log, tailer) = try makeTailedLog(2)
+    try log.segment.appendMarker()
+    for name in try keepsSegments ? ManifestHeader.names : log.disk.list().map(\.name) {
+      try log.disk.remove(name)
+    }
+    for _ in 1...2 { #expect(throws: LogError.self) { try tailer.pollOnce() } }
   }
 
   @Test func pollThrowsIfRequiredSegmentIsMissing() throws {

@@ -14,9 +14,10 @@ public struct LogTailer {
   private let pause: () -> Void
   private var view: LogView?
   private var manifestNumber: UInt64 = 0
+  private var group: UID?
   private var history = DeliveryHistory()
-  /// The epochs of the log to which `nextIndex` refers.
-  private var epochs = EpochHistory()
+  /// The epochs of the log to which `nextIndex` refers, if they are known.
+  private var epochs: EpochHistory?
   /// The index of the next entry to deliver.
   public private(set) var nextIndex: LogIndex
 
@@ -42,14 +43,16 @@ public struct LogTailer {
     pause: @escaping () -> Void
   ) {
     self.init(directory, from: min(from, view.lastIndex + 1), pause: pause)
-    epochs = view.epochs
+    (group, epochs) = (view.state.group, view.epochs)
+    nextIndex = min(nextIndex - 1, (try? lastIndexWithKnownEpoch(in: view)) ?? .max) + 1
   }
 
   /// Delivers the entries that have become readable since the last call.
   ///
   /// If delivered entries were replaced, this method calls `onTruncation` and then delivers the
-  /// replacements. Entries that were both replaced and compacted between two calls are not
-  /// reported.
+  /// replacements. On a cluster member, it cannot report entries that were both replaced and
+  /// compacted between two calls, and a truncation of more than 16,384 entries may be reported at
+  /// an earlier index.
   ///
   /// - Parameters:
   ///   - onTruncation: Called with the last index that is still valid if delivered entries were
@@ -58,8 +61,9 @@ public struct LogTailer {
   /// - Returns: `true` if entries were delivered, or if the log changed but has no entries to
   ///   deliver. If the writer deletes a segment during the read, the result is `false` even if some
   ///   entries were delivered, and the next poll continues from `nextIndex`.
-  /// - Throws: `LogError` if the next entries are corrupt, missing or unreadable,
-  ///   `StorageError` for other I/O errors, or any error that `visit` throws.
+  /// - Throws: `LogError` if the next entries are corrupt, missing or unreadable, or if the
+  ///   directory no longer holds the log. `StorageError` for other I/O errors, or any error that
+  ///   `visit` throws.
   public mutating func poll(
     onTruncation: (LogIndex) -> Void, into visit: ([Entry]) throws -> Bool
   ) throws -> Bool {
@@ -69,21 +73,21 @@ public struct LogTailer {
       if didChange { try rewindIfTruncated(with: view, onTruncation) }
       guard view.lastIndex >= nextIndex || view.endsInDamage else { return didChange }
       var didDeliver = false
-      try view.replay(from: nextIndex) { entries in
+      try view.replay(from: nextIndex, to: lastIndexWithKnownEpoch(in: view)) { entries in
         let shouldContinue = try visit(entries)
         didDeliver = true
-        history.record(entries, in: view)
+        history.record(entries)
         nextIndex = entries.last!.index + 1
         return shouldContinue
       }
       return didDeliver
-    } catch let error as LogError where error.storageError?.isNotFound == true {
-      // The writer deleted a segment during the read. The next poll loads the new manifest.
+    } catch {
+      // The next poll starts over. A file is missing if the writer deleted it during the read.
       self.view = nil
-    } catch let error as StorageError where error.isNotFound {
-      self.view = nil
+      let cause = (error as? LogError)?.storageError ?? error as? StorageError
+      guard cause?.isNotFound == true else { throw error }
+      return false
     }
-    return false
   }
 
   /// Reports a truncation and rewinds `nextIndex` if the log has diverged from the delivered
@@ -91,30 +95,46 @@ public struct LogTailer {
   private mutating func rewindIfTruncated(with view: LogView, _ onTruncation: (LogIndex) -> Void)
     throws
   {
-    let current = view.epochs
-    let common = epochs.lastCommonIndex(with: current)
-    let lastMatch = try history.reconcile(with: view, sameEpochIndex: common ?? 0, in: directory)
-    var lastValid = min(lastMatch ?? nextIndex - 1, view.lastIndex)
-    // Only the epochs show a truncation before the first delivered entry.
-    if history.isEmpty, !epochs.epochs.isEmpty, let oldest = current.epochs.first {
-      // Without a common epoch, all current ones are new. If they start too late to explain a
-      // truncation, any entry may have been replaced.
-      let isUnexplained = lastValid + 1 < min(nextIndex, oldest.firstIndex)
-      let unchanged = common ?? (isUnexplained ? 0 : oldest.firstIndex - 1)
-      lastValid = min(lastValid, max(unchanged, view.firstIndex - 1))
+    var unchanged = nextIndex - 1
+    var isUnrelated = false
+    if let epochs, let current = view.epochs, let oldest = current.epochs.first {
+      // Without a common epoch, all current ones are new.
+      let common = epochs.lastCommonIndex(with: current)
+      (unchanged, isUnrelated) = (min(unchanged, common ?? oldest.firstIndex - 1), common == nil)
     }
-    epochs = current
+    var lastValid = try history.reconcile(with: view, through: unchanged)
+    if !view.endsInDamage { lastValid = min(lastValid, view.lastIndex) }
+    // Nothing shows how far back this truncation went.
+    if isUnrelated, history.isEmpty, lastValid < unchanged {
+      lastValid = min(lastValid, view.firstIndex - 1)
+    }
+    epochs = view.epochs
     guard lastValid + 1 < nextIndex else { return }
     onTruncation(lastValid)
     nextIndex = lastValid + 1
   }
 
+  /// A writer that opened the log during the scan may have added entries to `view`, whose manifest
+  /// lacks their epoch. They must wait for the next scan, or that epoch would seem to replace them.
+  private func lastIndexWithKnownEpoch(in view: LogView) throws -> LogIndex {
+    guard let state = try manifest()?.state, state.boots.last != view.state.boots.last else {
+      return .max
+    }
+    return view.state.epochs.lastCommonIndex(with: state.epochs) ?? view.firstIndex - 1
+  }
+
+  private func manifest() throws -> ManifestScan? {
+    try ManifestHeader.names.compactMap { try ManifestCopy.read($0, in: directory).scan }
+      .max { $0.lastEditNumber < $1.lastEditNumber }
+  }
+
   /// Updates the view and returns whether it changed.
   private mutating func refresh() throws -> Bool {
-    let number = try ManifestHeader.names.compactMap { name in
-      try ManifestCopy.read(name, in: directory).scan?.lastEditNumber
-    }.max()
-    if view != nil, number == manifestNumber {
+    let manifest = try manifest()
+    // A copy of the directory can reach the same edit number, but only in another boot.
+    if view != nil, manifest?.lastEditNumber == manifestNumber,
+      manifest?.state.boots.last == view?.state.boots.last
+    {
       // Read the watermark first, so that the frames that it covers are already complete.
       let watermark = try WatermarkEvidence.read(in: directory)
       if try extend() { return true }
@@ -122,14 +142,21 @@ public struct LogTailer {
     }
     let scan = try StableScan(directory, pause: pause)
     if let lost = scan.findings.first(where: {
-      $0.verdict == .lostFile && affectsUndeliveredEntries($0)
+      $0.verdict == .lostFile && affectsNeededEntries($0)
     }) {
       throw LogError(.lost, "\(directory.path): \(lost)", findings: [lost])
     }
-    view = LogView(scan)
-    if view == nil, let readError = scan.findings.first(where: { $0.verdict == .inputOutput }) {
-      throw LogError(blockedBy: [readError], path: directory.path)
+    let scanned = LogView(scan)
+    if scanned == nil, !scan.confirmed.blockingFindings.isEmpty {
+      throw LogError(blockedBy: scan.confirmed.blockingFindings, path: directory.path)
     }
+    if let group, group != scanned?.state.group {
+      throw LogError(
+        .lost,
+        "\(directory.path): the log was deleted or replaced by another before entry \(nextIndex) "
+          + "was read; start a new reader")
+    }
+    (view, group) = (scanned, scanned?.state.group)
     manifestNumber = scan.diagnosis.evidence.manifest?.lastEditNumber ?? 0
     return true
   }
@@ -146,8 +173,8 @@ public struct LogTailer {
     }
   }
 
-  /// Returns whether `finding` affects entries that have not been delivered yet.
-  private func affectsUndeliveredEntries(_ finding: Finding) -> Bool {
-    finding.lastIndex ?? .max >= nextIndex
+  /// Returns whether `finding` affects the last delivered entry or a later one.
+  private func affectsNeededEntries(_ finding: Finding) -> Bool {
+    finding.lastIndex ?? .max >= nextIndex - (history.isEmpty ? 0 : 1)
   }
 }

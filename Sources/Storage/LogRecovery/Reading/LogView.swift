@@ -190,8 +190,8 @@ public struct LogView: Sendable {
   ) throws {
     var next = max(from, firstIndex)
     let end = min(to, lastIndex)
-    for var segment in segments where segment.lastIndex >= next && segment.record.firstIndex <= end
-    {
+    for var segment in segments
+    where max(next, segment.record.firstIndex) <= end && segment.lastIndex >= next {
       var batches: [BatchLocation]
       var reader: FrameReader
       do throws(StorageError) {
@@ -260,9 +260,9 @@ public struct LogView: Sendable {
     return didGrow
   }
 
-  /// The epochs of a standalone log. They are empty if damage may hide a truncation.
-  package var epochs: EpochHistory {
-    guard confirmed.blockingFindings.isEmpty else { return EpochHistory() }
+  /// The epochs of a standalone log, or `nil` if damage may hide a truncation.
+  package var epochs: EpochHistory? {
+    guard confirmed.blockingFindings.isEmpty else { return nil }
     return diagnosis.evidence.epochs(withActive: active)
   }
 
