@@ -56,6 +56,33 @@ import Testing
     #expect(failure(Constant.self, text)?.contains("`format`") == true)
   }
 
+  @Test func listingAFieldDoesNotReadIt() {
+    struct Names: Codable {
+      var value = 0
+      init(from decoder: any Decoder) throws {
+        let fields = try decoder.container(keyedBy: CodingKeys.self)
+        value = try fields.allKeys.count {
+          try fields.contains($0) && !fields.decodeNil(forKey: $0)
+        }
+      }
+    }
+    #expect(failure(Names.self, #"{"value":5}"#)?.contains("`value`") == true)
+  }
+
+  @Test func typeSeesTheCountAndPathThatJSONEncoderGivesIt() throws {
+    struct Probe: Codable {
+      func encode(to encoder: any Encoder) throws {
+        var elements = encoder.unkeyedContainer()
+        try elements.encodeNil()
+        try elements.encode(Int128.max)
+        let nested = elements.nestedUnkeyedContainer()
+        #expect(elements.count == 3)
+        #expect(nested.codingPath.map(\.stringValue) == ["a", "Index 0", "Index 2"])
+      }
+    }
+    _ = try LogCodec.json([String: [Probe?]].self).encode(["a": [Probe()]])
+  }
+
   @Test func keysThatADictionaryWouldMergeAreRefused() {
     #expect(failure([String: Int].self, "{\"\u{e9}\":1,\"e\u{301}\":2}") != nil)
   }
@@ -88,9 +115,9 @@ import Testing
     func message<Value: Codable & SendableMetatype>(_ value: Value) -> String {
       "\(Result { try LogCodec.json(Value.self).encode(value) })"
     }
-    #expect(message([Patch(name: .some(nil))]).contains("`name`"))
+    #expect(message([Patch(name: .some(nil))]).contains("`0.name`"))
     #expect(message(["a": Patch(value: Null())]).contains("`a.value`"))
-    #expect(message([Null(), nil]).contains("the value"))
+    #expect(message([Null(), nil]).contains("`0`"))
     let nested: String?? = .some(nil)
     #expect(message(nested).contains("the value"))
     try expectRoundTrip([Patch(name: nil), Patch(name: "null"), nil])
@@ -112,7 +139,7 @@ import Testing
     struct Links: Codable, Equatable { var visited: Set<URL> }
     let url = try #require(URL(string: "a", relativeTo: URL(string: "https://example.com/")))
     let result = Result { try LogCodec.json(Links.self).encode(Links(visited: [url])) }
-    #expect("\(result)".contains("`visited` has a relative URL"))
+    #expect("\(result)".contains("`visited.0` has a relative URL"))
     try expectRoundTrip(Links(visited: [url.absoluteURL]))
   }
 
@@ -199,7 +226,7 @@ import Testing
     let error = #expect(throws: EncodingError.self) {
       try LogCodec.json([String: Chain].self).encode(["history": chain(links)])
     }
-    #expect("\(error!)".contains("`history._0") && "\(error!)".contains("512 levels"))
+    #expect("\(error!)".contains("`history.link._0") && "\(error!)".contains("512 levels"))
     try expectRoundTrip(chain(250))
   }
 

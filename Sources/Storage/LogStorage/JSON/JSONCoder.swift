@@ -65,15 +65,3 @@ private func unknownField(_ path: [any CodingKey]) -> DecodingError {
     + "derived or was removed, decode and discard it in init(from:)"
   return .dataCorrupted(.init(codingPath: path, debugDescription: message))
 }
-
-extension [any CodingKey] {
-  /// The path in the form `items.0.price`. `JSONDecoder` calls the first element `Index 0`.
-  fileprivate var dotted: String {
-    map { key in
-      guard let index = key.intValue, key.stringValue == "Index \(index)" else {
-        return key.stringValue
-      }
-      return "\(index)"
-    }.joined(separator: ".")
-  }
-}

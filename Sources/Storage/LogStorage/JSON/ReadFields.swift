@@ -2,14 +2,6 @@
 ///
 /// A type has read its whole text if the two counts agree, so only an error needs a second pass.
 final class ReadFields {
-  struct AnyKey: CodingKey {
-    let stringValue: String
-    var intValue: Int? { nil }
-
-    init(stringValue: String) { self.stringValue = stringValue }
-    init?(intValue: Int) { nil }
-  }
-
   /// The fields, or the elements without names. A scalar has no contents.
   private var parts: [(name: String, contents: ReadFields?)] = []
   /// The positions of the fields after the first few, for which a linear search is faster.
@@ -18,8 +10,6 @@ final class ReadFields {
 
   /// The value, if `allKeys` found no known field in it. That is how an enum meets an unknown case.
   var unknownCase: (any Decoder)?
-
-  init() { parts.reserveCapacity(4) }
 
   var count: Int { parts.reduce(parts.count) { $0 + ($1.contents?.count ?? 0) } }
 
@@ -32,6 +22,7 @@ final class ReadFields {
   @discardableResult func mark(field name: String) -> Int {
     if let position = position(of: name) { return position }
     if parts.count >= Self.searchedMax { positions[name] = parts.count }
+    if parts.isEmpty { parts.reserveCapacity(4) }
     parts.append((name, nil))
     return parts.count - 1
   }
@@ -49,7 +40,7 @@ final class ReadFields {
 
   /// Returns the path of the first part of the value that was not read. Every process names the same.
   func firstUnread(in value: any Decoder) throws -> [any CodingKey]? {
-    if let fields = try? value.container(keyedBy: AnyKey.self) {
+    if let fields = try? value.container(keyedBy: JSONKey.self) {
       for key in fields.allKeys.sorted(by: { $0.stringValue < $1.stringValue }) {
         let field = try fields.superDecoder(forKey: key)
         guard let position = position(of: key.stringValue) else { return field.codingPath }

@@ -31,7 +31,7 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
   func decode(_ type: Int128.Type) throws -> Int128 { try .init(from: base) }
   func decode(_ type: UInt128.Type) throws -> UInt128 { try .init(from: base) }
 
-  /// The fields of an object. Finding the name of a field counts as reading it, but not its parts.
+  /// The fields of an object. Finding the name of a field does not count as reading it.
   private struct Fields<Key: CodingKey>: KeyedDecodingContainerProtocol {
     let base: KeyedDecodingContainer<Key>
     let owner: TrackingDecoder
@@ -41,22 +41,22 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     var allKeys: [Key] {
       let keys = base.allKeys
       if keys.isEmpty { owner.read.unknownCase = owner.base }
-      // A key type can change the name, as from "01" to "1".
-      for key in keys { _ = contains(key) }
       return keys
     }
 
-    func contains(_ key: Key) -> Bool { base.contains(key) && mark(key, true) }
-    func decodeNil(forKey key: Key) throws -> Bool { mark(key, try base.decodeNil(forKey: key)) }
+    func contains(_ key: Key) -> Bool { base.contains(key) }
+    func decodeNil(forKey key: Key) throws -> Bool {
+      try base.decodeNil(forKey: key) && mark(key, true)
+    }
 
     func decode<Value: Decodable>(_ type: Value.Type, forKey key: Key) throws -> Value {
-      isJSONScalar(type)
-        ? mark(key, try base.decode(type, forKey: key)) : try type.init(from: field(key))
+      if isJSONScalar(type) { return mark(key, try base.decode(type, forKey: key)) }
+      return try type.init(from: field(key))
     }
 
     // These overloads of the base are several times faster than the generic one.
     func decodeIfPresent(_ type: String.Type, forKey key: Key) throws -> String? {
-      contains(key) ? try base.decodeIfPresent(type, forKey: key) : nil
+      contains(key) ? mark(key, try base.decodeIfPresent(type, forKey: key)) : nil
     }
     func decode(_ type: Int.Type, forKey key: Key) throws -> Int {
       mark(key, try base.decode(type, forKey: key))
@@ -83,7 +83,7 @@ struct TrackingDecoder: Decoder, SingleValueDecodingContainer {
     }
 
     func superDecoder() throws -> any Decoder {
-      try owner.container(keyedBy: ReadFields.AnyKey.self)
+      try owner.container(keyedBy: JSONKey.self)
         .superDecoder(forKey: .init(stringValue: "super"))
     }
 
@@ -160,5 +160,5 @@ func isJSONScalar(_ type: Any.Type) -> Bool {
     || type == Data.self || type == URL.self || type == Decimal.self || type == Float.self
     || type == Int8.self || type == Int16.self || type == Int32.self || type == Int64.self
     || type == UInt.self || type == UInt8.self || type == UInt16.self || type == UInt32.self
-    || type == UInt64.self
+    || type == UInt64.self || type == Date.self
 }
