@@ -9,7 +9,7 @@ import pytest
 
 from harness.faults import flip_bits
 from harness.output import has_line, quiet
-from harness.process import TIMEOUT, Exit, run, spawn, wait_until, walinspect
+from harness.process import TIMEOUT, Exit, raftlog, run, spawn, wait_until, walinspect
 
 # A program may die from SIGTERM or handle it and exit with 143. A shell reports both as 143.
 TERMINATED = (-signal.SIGTERM, 128 + signal.SIGTERM)
@@ -130,3 +130,13 @@ def test_acknowledged_entries_survive_sigkill(log, writer):
     assert log.read().stdout == "one\ntwo\n"
     verdict = log.verify("--json", status=(Exit.OK, Exit.RECOVERABLE)).records[-1]["verdict"]
     assert log.verify(status=None).lines[-1].startswith(f"verdict: {verdict}")
+
+
+def test_salvage_ignores_a_writer_that_starts_during_the_export(log):
+    raftlog("append", "--data", log, input="old\n" * 200_000)
+    export = spawn("walinspect", "salvage", log, "--to", "-", stdout=PIPE)
+    assert export.stdout.readline() == b"old\n"
+    raftlog("truncate", "--data", log, "--after", 199_999)
+    raftlog("append", "--data", log, input="new\n" * 10)
+    assert export.stdout.read() == b"old\n" * 199_999
+    assert export.wait(TIMEOUT) == Exit.OK

@@ -58,6 +58,11 @@ struct Salvage: InspectCommand {
     let losses = try Self.lostWithSnapshot(original) + original.knownLosses()
     tally.report(
       Loss.remainder(of: losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
+    if tally.mayMixHistories {
+      throw CommandFailure(
+        .corrupt,
+        "\(original.path): a writer may have replaced entries during the export; stop it and retry")
+    }
     let doubts = try original.doubts()
     let status = doubts.report(isComplete: tally.missing.isEmpty)
     let written = TextFormat.count(tally.entryCount, "entry", "entries")
@@ -89,6 +94,7 @@ struct Salvage: InspectCommand {
   /// Tracks the exported entries and the ranges reported as missing.
   private struct Tally {
     var entryCount: UInt64 = 0
+    var mayMixHistories = false
     /// The exported ranges in index order, with adjacent ranges merged.
     private(set) var written: [ClosedRange<LogIndex>] = []
     private(set) var missing: [Loss] = []
@@ -155,10 +161,19 @@ struct Salvage: InspectCommand {
         progress.show(Int(clamping: next &- start), of: Int(clamping: view.lastIndex &- start))
       }
     }
+    func hasWriter() throws -> Bool {
+      try original.isLive
+        || !original.isDetached
+          && (original.directory.isLocked()
+            || StableScan.hasChanged(original.diagnosis.evidence, original.directory))
+    }
     /// Exports the salvageable entries through `limit`. The others are missing if they are known to
     /// have existed, which they are through `end`, or from `next` onward if `end` is `nil`.
     func salvageGap(through limit: LogIndex, end: LogIndex?) throws {
+      let first = next
       if next <= limit { try salvager.read(next...limit, into: write) }
+      // Unlike the view, the salvager reads whatever the files hold now.
+      if next > first, try hasWriter() { tally.mayMixHistories = true }
       if next <= end ?? .max { gaps.append(Loss(first: next, last: end)) }
       if let end { next = max(next, end + 1) }
       if !gaps.isEmpty { progress.clear() }
@@ -190,7 +205,7 @@ struct Salvage: InspectCommand {
       end = if let tail { tail.last } else { view.lastIndex }
     }
     // A running writer may have appended more entries, which are not part of this export.
-    try salvageGap(through: original.isLive ? end ?? .max : .max, end: end)
+    try salvageGap(through: hasWriter() ? end ?? .max : .max, end: end)
     progress.clear()
     return tally
   }
