@@ -171,7 +171,7 @@ struct Read: RaftlogCommand {
       onWarning: { StandardError.line("raftlog: \($0)") })
     do {
       try poller.run(
-        afterPoll: { try output.flush() },
+        through: last, afterPoll: { try output.flush() },
         onEntries: { entries in
           for entry in entries where entry.index <= last {
             try print(entry, since: &since, to: &output)

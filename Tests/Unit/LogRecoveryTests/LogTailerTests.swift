@@ -196,6 +196,35 @@ private func smallSegmentOptions() -> LogOptions {
     #expect(result.truncations == [4] && result.indices == [11])
   }
 
+  @Test(arguments: [false, true]) func forgottenEpochHidesNoTruncation(trims: Bool) async throws {
+    let disk = SharedDisk()
+    let log = try SegmentedLog.open(disk, options: smallSegmentOptions(), seed: 1)
+    _ = try await log.append(contentsOf: Array(repeating: Bytes("old"), count: 100))
+    var tailer = LogTailer(disk, from: trims ? 1 : 100)
+    #expect(try tailer.pollOnce().indices.last == 100)
+    for index: LogIndex in 10..<90 {
+      try await log.truncate(after: index)
+      _ = try await log.append(contentsOf: [Bytes("new"), Bytes("new")])
+    }
+    if trims { try await log.trim(before: 27) }
+    try await log.close()
+    if trims {
+      #expect(throws: LogError.self) { try tailer.pollOnce() }
+    } else {
+      #expect(try tailer.pollOnce().truncations == [0])
+    }
+  }
+
+  @Test func missingSegmentThatTheComparisonNeedsIsAnError() throws {
+    var (log, tailer) = try makeTailedLog(2)
+    let first = try log.roll(isSealed: true)
+    try log.segment.appendBatch([.filler(9)])
+    #expect(try tailer.pollOnce().indices == [9])
+    try log.disk.remove(first.name)
+    try log.segment.appendBatch([.filler(10)], truncateAfter: 8)
+    #expect(throws: LogError.self) { try tailer.pollOnce() }
+  }
+
   @Test(arguments: [true, false]) func pollThrowsIfTheLogIsGone(keepsSegments: Bool) throws {
     var (log, tailer) = try makeTailedLog(2)
     try log.segment.appendMarker()

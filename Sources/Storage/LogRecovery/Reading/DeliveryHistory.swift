@@ -37,12 +37,18 @@ struct DeliveryHistory {
   }
 
   /// Returns the last index, up to `limit`, through which `view` has the delivered entries, and
-  /// forgets the later ones. Compacted entries count as unchanged.
-  mutating func reconcile(with view: LogView, through limit: LogIndex) throws -> LogIndex {
+  /// forgets the later ones.
+  ///
+  /// If `isTrusted`, the entries that cannot be compared count as unchanged. Otherwise only a
+  /// matching entry proves anything, and the result is `nil` if compaction has removed the proof.
+  mutating func reconcile(with view: LogView, through limit: LogIndex, isTrusted: Bool) throws
+    -> LogIndex?
+  {
     let count = fingerprints.partitioningIndex { $0.index > limit }
-    // A binary search for the first mismatch, which normally ends after the first probe.
-    var (low, high, probe) = (0, count, count - 1)
+    // An exponential search from the end for the first mismatch, which normally takes one probe.
+    var (low, high) = (0, count)
     while low < high {
+      let probe = max((low + high) / 2, 2 * high - count - 1)
       let expected = fingerprints[probe]
       var isUnchanged = expected.index < view.firstIndex
       try view.read(from: expected.index, to: expected.index, onDamage: { throw $0 }) {
@@ -50,10 +56,14 @@ struct DeliveryHistory {
         return false
       }
       if isUnchanged { low = probe + 1 } else { high = probe }
-      probe = (low + high) / 2
     }
-    defer { fingerprints.removeSubrange(low...) }
-    if low == count { return limit }
-    return low > 0 ? fingerprints[low - 1].index : fingerprints[0].index - 1
+    let lastMatch = low > 0 ? fingerprints[low - 1].index : nil
+    guard isTrusted || lastMatch ?? .max >= view.firstIndex else { return nil }
+    guard let first = fingerprints.first?.index else {
+      return isTrusted || limit < view.firstIndex ? limit : nil
+    }
+    fingerprints.removeSubrange(low...)
+    if isTrusted { return low == count ? limit : lastMatch ?? first - 1 }
+    return lastMatch ?? min(limit, first - 1, view.firstIndex - 1)
   }
 }

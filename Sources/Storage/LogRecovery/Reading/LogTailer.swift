@@ -51,8 +51,8 @@ public struct LogTailer {
   ///
   /// If delivered entries were replaced, this method calls `onTruncation` and then delivers the
   /// replacements. On a cluster member, it cannot report entries that were both replaced and
-  /// compacted between two calls, and a truncation of more than 16,384 entries may be reported at
-  /// an earlier index.
+  /// compacted between two calls. If the exact index of a truncation is unknown, it reports an
+  /// earlier one.
   ///
   /// - Parameters:
   ///   - onTruncation: Called with the last index that is still valid if delivered entries were
@@ -61,9 +61,9 @@ public struct LogTailer {
   /// - Returns: `true` if entries were delivered, or if the log changed but has no entries to
   ///   deliver. If the writer deletes a segment during the read, the result is `false` even if some
   ///   entries were delivered, and the next poll continues from `nextIndex`.
-  /// - Throws: `LogError` if the next entries are corrupt, missing or unreadable, or if the
-  ///   directory no longer holds the log. `StorageError` for other I/O errors, or any error that
-  ///   `visit` throws.
+  /// - Throws: `LogError` if the next entries are corrupt, missing or unreadable, if the directory no
+  ///   longer holds the log, or if a truncation can no longer be ruled out. `StorageError` for other
+  ///   I/O errors, or any error that `visit` throws.
   public mutating func poll(
     onTruncation: (LogIndex) -> Void, into visit: ([Entry]) throws -> Bool
   ) throws -> Bool {
@@ -71,6 +71,7 @@ public struct LogTailer {
     guard let view else { return false }
     do {
       if didChange { try rewindIfTruncated(with: view, onTruncation) }
+      nextIndex = max(nextIndex, view.firstIndex)
       guard view.lastIndex >= nextIndex || view.endsInDamage else { return didChange }
       var didDeliver = false
       try view.replay(from: nextIndex, to: lastIndexWithKnownEpoch(in: view)) { entries in
@@ -85,7 +86,9 @@ public struct LogTailer {
       // The next poll starts over. A file is missing if the writer deleted it during the read.
       self.view = nil
       let cause = (error as? LogError)?.storageError ?? error as? StorageError
-      guard cause?.isNotFound == true else { throw error }
+      guard cause?.isNotFound == true, try manifest()?.lastEditNumber != manifestNumber else {
+        throw error
+      }
       return false
     }
   }
@@ -95,19 +98,24 @@ public struct LogTailer {
   private mutating func rewindIfTruncated(with view: LogView, _ onTruncation: (LogIndex) -> Void)
     throws
   {
-    var unchanged = nextIndex - 1
-    var isUnrelated = false
+    // Without epochs, as on a member, there are only the fingerprints.
+    var (unchanged, isTrusted) = (nextIndex - 1, view.commitHint != nil || history.isEmpty)
     if let epochs, let current = view.epochs, let oldest = current.epochs.first {
-      // Without a common epoch, all current ones are new.
+      // Without a common epoch, all current ones are new, and older ones may have been forgotten.
       let common = epochs.lastCommonIndex(with: current)
-      (unchanged, isUnrelated) = (min(unchanged, common ?? oldest.firstIndex - 1), common == nil)
+      unchanged = min(unchanged, common ?? oldest.firstIndex - 1)
+      isTrusted =
+        common != nil || epochs.epochs.isEmpty && current.epochs.count < EpochHistory.countMax
     }
-    var lastValid = try history.reconcile(with: view, through: unchanged)
+    guard
+      var lastValid = try history.reconcile(with: view, through: unchanged, isTrusted: isTrusted)
+    else {
+      throw LogError(
+        trimmed:
+          "\(directory.path): the log has changed too much to tell whether the entries before "
+          + "\(nextIndex) were replaced; start a new reader", firstIndex: view.firstIndex)
+    }
     if !view.endsInDamage { lastValid = min(lastValid, view.lastIndex) }
-    // Nothing shows how far back this truncation went.
-    if isUnrelated, history.isEmpty, lastValid < unchanged {
-      lastValid = min(lastValid, view.firstIndex - 1)
-    }
     epochs = view.epochs
     guard lastValid + 1 < nextIndex else { return }
     onTruncation(lastValid)

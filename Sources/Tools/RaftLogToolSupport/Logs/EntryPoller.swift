@@ -40,12 +40,12 @@ package struct EntryPoller {
       pause: { Pause.milliseconds(Self.intervalMilliseconds) })
   }
 
-  /// Delivers entries until `onEntries` returns `false`. Calls `afterPoll` after each poll, so that
-  /// the caller can flush its output.
+  /// Delivers entries until `onEntries` returns `false` or entry `last` has been trimmed. Calls
+  /// `afterPoll` after each poll, so that the caller can flush its output.
   package mutating func run(
-    afterPoll: () throws -> Void, onEntries: ([Entry]) throws -> Bool
+    through last: LogIndex = .max, afterPoll: () throws -> Void, onEntries: ([Entry]) throws -> Bool
   ) throws {
-    while try poll(afterPoll, onEntries) {}
+    while try poll(afterPoll, onEntries), firstMissedIndex == nil || tailer.nextIndex <= last {}
   }
 
   /// Delivers the available entries. Returns `false` if the caller asked to stop.
@@ -56,8 +56,14 @@ package struct EntryPoller {
     var (from, missed) = (self.from.current, firstMissedIndex)
     defer { (self.from.current, firstMissedIndex) = (from, missed) }
     var next = tailer.nextIndex
-    var shouldContinue = true
-    let changed = try tailer.poll(
+    var (shouldContinue, didDeliver) = (true, false)
+    func skip(to first: LogIndex) {
+      guard first > next, first > from else { return }
+      missed = missed ?? max(next, from)
+      onWarning(
+        "a concurrent trim deleted unread \(RangeFormat.entries(max(next, from), first - 1))")
+    }
+    _ = try tailer.poll(
       onTruncation: { last in
         onWarning("the log was truncated after entry \(last)")
         next = last + 1
@@ -65,18 +71,16 @@ package struct EntryPoller {
       },
       into: { entries in
         let first = entries[0].index
-        if first > next, first > from {
-          missed = missed ?? max(next, from)
-          let skipped = RangeFormat.entries(max(next, from), first - 1)
-          onWarning("a concurrent trim deleted unread \(skipped)")
-        }
+        skip(to: first)
+        didDeliver = true
         next = entries.last!.index + 1
         let requested = first < from ? entries.filter { $0.index >= from } : entries
         shouldContinue = try requested.isEmpty || onEntries(requested)
         return shouldContinue
       })
+    skip(to: tailer.nextIndex)
     try afterPoll()
-    if !changed, shouldContinue { Pause.milliseconds(Self.intervalMilliseconds) }
+    if !didDeliver, shouldContinue { Pause.milliseconds(Self.intervalMilliseconds) }
     return shouldContinue
   }
 }
