@@ -46,14 +46,11 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private var firstRetained: LogIndex?
   private var pending = Pending()
   private let transaction = Mutex<Transaction?>(nil)
-  /// The number of transactions whose checkpoints are still to be read back. This detects a state
-  /// machine that fails to insert or replace them, before a restart applies commands twice.
-  private var unverifiedTransactions = 0
+  /// The numbers of empty and other transactions around which the checkpoint is still to be read.
+  /// This detects a state machine that fails to save it, and nodes that share a database.
+  private var checks = (empty: 3, commands: 3)
   /// The index of the checkpoint that this node last saved or loaded.
   private var checkpointIndex: LogIndex = 0
-  /// The number of batches of commands before which the checkpoint is still to be read. This detects
-  /// nodes that share a database, and would each apply every command to it.
-  private var ownershipChecks = 3
   /// Whether the database was empty at startup, and this node has not written to it yet.
   private var wasEmpty = false
   /// False while a sole founder adopts the database, which is then the only copy of its data.
@@ -106,7 +103,6 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     } else if try hasData() {
       control.adoptedFingerprint = try fingerprint()
     }
-    unverifiedTransactions = 2
     try finishBatch(at: index)
   }
 
@@ -147,7 +143,6 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     guard let stored = try loadCheckpoint() else {
       wasEmpty = try !hasData()
       guard try wasEmpty || isAdoptedDatabase() else { throw NodeError.dataWithoutCheckpoint }
-      unverifiedTransactions = 2
       return 0
     }
     guard stored.group != group else {
@@ -217,12 +212,13 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   package func finishBatch(at index: LogIndex) throws {
     try requireStillEmpty()
-    if ownershipChecks > 0, !pending.commands.isEmpty { try checkOwnership() }
+    let isChecked = (pending.commands.isEmpty ? checks.empty : checks.commands) > 0
+    if pending.commands.isEmpty { checks.empty -= 1 } else { checks.commands -= 1 }
+    if isChecked, !pending.commands.isEmpty { try checkOwnership() }
     let outputs = try commit(through: index)
     checkpointIndex = index
-    if unverifiedTransactions > 0 {
-      unverifiedTransactions -= 1
-      guard try loadCheckpoint()?.index == index else { throw checkpointNotSaved }
+    if isChecked {
+      guard try storedIndex() >= index else { throw checkpointNotSaved }
     }
     let finished = exchange(&pending, with: Pending())
     if let observer {
@@ -236,13 +232,17 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     }
   }
 
+  private func storedIndex() throws -> LogIndex {
+    try executor.run { [machine] in try await machine.lastCheckpoint() }?.decode().index ?? 0
+  }
+
   private func checkOwnership() throws {
-    ownershipChecks -= 1
-    let stored = try executor.run { [machine] in try await machine.lastCheckpoint() }?.decode()
-    guard let stored, stored.index > checkpointIndex else { return }
+    guard case let index = try storedIndex(), index != checkpointIndex else { return }
     throw StateError(
       description: "another process has moved the database's checkpoint from entry "
-        + "\(checkpointIndex) to \(stored.index); give each node a database of its own")
+        + "\(checkpointIndex) to \(index), so commands may be missing or repeated in it; stop every "
+        + "node that uses this database, move it aside, and give each node a database of its own, "
+        + "which must be empty")
   }
 
   package func migrate(after index: LogIndex) throws {
@@ -323,6 +323,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   package func capture() throws -> StateCapture {
+    // A snapshot of the wrong state would replace the entries that can rebuild the right one.
+    try checkOwnership()
     let database = try executor.run { [machine] in try await machine.snapshot() }
     return { [group] writer in
       var prefix = ByteWriter(capacity: 16)
