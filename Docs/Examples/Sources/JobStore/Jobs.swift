@@ -142,6 +142,10 @@ public struct Jobs: PersistentStateMachine {
     return { writer in
       try withTemporaryFile("outgoing") { path in
         try frozen.backup(to: DatabaseQueue(path: path))
+        let result = try DatabaseQueue(path: path).read {
+          try String.fetchOne($0, sql: "PRAGMA integrity_check")
+        }
+        guard result == "ok" else { throw DatabaseError(message: result) }
         try writer.write(contentsOfFile: path)
       }
     }
