@@ -164,7 +164,7 @@ struct Read: RaftlogCommand {
 
   private func tail(_ view: LogView, from first: LogIndex, _ directory: POSIXDirectory) throws {
     var output = Output.standard
-    var since = since
+    var (since, firstPrinted) = (since, LogIndex.max)
     let last = range.to ?? .max
     var poller = EntryPoller(
       directory, view: view, from: range.from, start: max(min(first, last), view.firstIndex),
@@ -174,7 +174,10 @@ struct Read: RaftlogCommand {
         through: last, afterPoll: { try output.flush() },
         onEntries: { entries in
           for entry in entries where entry.index <= last {
+            // A truncation can move the poller back to entries before `--since`.
+            if entry.index <= firstPrinted { (since, firstPrinted) = (self.since, .max) }
             try print(entry, since: &since, to: &output)
+            if since == nil { firstPrinted = min(firstPrinted, entry.index) }
           }
           return entries.last!.index < last
         })

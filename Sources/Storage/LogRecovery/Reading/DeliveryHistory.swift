@@ -36,6 +36,19 @@ struct DeliveryHistory {
       stride(from: 0, to: older, by: 2).map { fingerprints[$0] } + fingerprints[older...]
   }
 
+  /// Records the entry before the first delivered one, and all earlier ones that a new leader can
+  /// replace. A consumer that resumes has those already.
+  mutating func recordStart(at index: LogIndex, of view: LogView) throws {
+    var start = DeliveryHistory()
+    try view.read(
+      from: min(index - 1, view.commitHint ?? .max), to: index - 1, onDamage: { _ in }
+    ) {
+      start.record($0)
+      return true
+    }
+    if start.fingerprints.last?.index == index - 1 { self = start }
+  }
+
   /// Returns the last index, up to `limit`, through which `view` has the delivered entries, and
   /// forgets the later ones.
   ///
@@ -58,6 +71,11 @@ struct DeliveryHistory {
       if isUnchanged { low = probe + 1 } else { high = probe }
     }
     let lastMatch = low > 0 ? fingerprints[low - 1].index : nil
+    // On a member, an entry with the term of the last compacted one is committed (Raft paper 5.3).
+    let isTrusted =
+      isTrusted
+      || view.commitHint != nil && lastMatch ?? .max < view.firstIndex
+        && fingerprints[low - 1].term == view.state.previousTerm
     guard isTrusted || lastMatch ?? .max >= view.firstIndex else { return nil }
     guard let first = fingerprints.first?.index else {
       return isTrusted || limit < view.firstIndex ? limit : nil

@@ -34,7 +34,7 @@ public struct LogTailer {
   ) {
     self.directory = directory
     self.pause = pause
-    nextIndex = from
+    nextIndex = max(from, 1)
   }
 
   /// Creates a tailer that starts at an index of `view`, or at its end if that is earlier.
@@ -50,9 +50,7 @@ public struct LogTailer {
   /// Delivers the entries that have become readable since the last call.
   ///
   /// If delivered entries were replaced, this method calls `onTruncation` and then delivers the
-  /// replacements. On a cluster member, it cannot report entries that were both replaced and
-  /// compacted between two calls. If the exact index of a truncation is unknown, it reports an
-  /// earlier one.
+  /// replacements. If the exact index of a truncation is unknown, it reports an earlier one.
   ///
   /// - Parameters:
   ///   - onTruncation: Called with the last index that is still valid if delivered entries were
@@ -72,6 +70,7 @@ public struct LogTailer {
     do {
       if didChange { try rewindIfTruncated(with: view, onTruncation) }
       nextIndex = max(nextIndex, view.firstIndex)
+      if didChange, history.isEmpty { try history.recordStart(at: nextIndex, of: view) }
       guard view.lastIndex >= nextIndex || view.endsInDamage else { return didChange }
       var didDeliver = false
       try view.replay(from: nextIndex, to: lastIndexWithKnownEpoch(in: view)) { entries in
@@ -99,7 +98,7 @@ public struct LogTailer {
     throws
   {
     // Without epochs, as on a member, there are only the fingerprints.
-    var (unchanged, isTrusted) = (nextIndex - 1, view.commitHint != nil || history.isEmpty)
+    var (unchanged, isTrusted) = (nextIndex - 1, history.isEmpty)
     if let epochs, let current = view.epochs, let oldest = current.epochs.first {
       // Without a common epoch, all current ones are new, and older ones may have been forgotten.
       let common = epochs.lastCommonIndex(with: current)

@@ -32,11 +32,8 @@ package struct EntryPoller {
   ) {
     self.from = (from ?? start, from ?? 1)
     self.onWarning = onWarning
-    // The tailer notices the replacement of entries that it has read, so let it read the last one
-    // before the start, and all that a new leader can replace.
-    let watched = max(min(start - 1, view.commitHint ?? .max), view.firstIndex)
     tailer = LogTailer(
-      directory, from: from ?? watched, of: view,
+      directory, from: from ?? start, of: view,
       pause: { Pause.milliseconds(Self.intervalMilliseconds) })
   }
 
