@@ -109,7 +109,9 @@ final class RegisterDatabase: PersistentStateMachine {
     let outputs = try batch.map {
       try next.registers.apply($0.command, context: .init(index: $0.index, version: batch.version))
     }
-    for row in try batch.checkpoint(outputs).rows { next.checkpoint[row.id] = row.value.array }
+    for row in try batch.checkpoint(outputs, replacing: next.checkpoint[0]).rows {
+      next.checkpoint[row.id] = row.value.array
+    }
     commit(next)
     return outputs
   }

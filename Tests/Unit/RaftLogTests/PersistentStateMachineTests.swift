@@ -40,7 +40,8 @@ import Testing
         next.sum += $0.command
         return next.sum
       }
-      for row in try batch.checkpoint(outputs).rows where bug != .omitsCheckpoint {
+      for row in try batch.checkpoint(outputs, replacing: next.rows[0]).rows
+      where bug != .omitsCheckpoint {
         next.rows[row.id] = row.value.array
       }
       await Task.yield()
@@ -73,6 +74,22 @@ import Testing
   private func failure(of cluster: Cluster) throws -> NodeError? {
     try #require(throws: SimulationError.self) { try cluster.leader() }.underlyingError
       as? NodeError
+  }
+
+  @Test func databaseThatIsRolledBackHaltsTheNodeBeforeASnapshot() async throws {
+    let database = Database()
+    let cluster = try makeCluster(database)
+    for _ in 0..<10 { try cluster.perform(1) }
+    let old = database.committed.withLock { $0 }
+    try cluster.perform(1)
+    database.committed.withLock { $0 = old }
+    await #expect(throws: (any Error).self) {
+      try await cluster.run { try await cluster[1].takeSnapshot() }
+    }
+    #expect(throws: (any Error).self) { try cluster.perform(1) }
+    #expect(try failure(of: cluster)?.message.contains("another process") == true)
+    try cluster.restart(1)
+    #expect(try cluster.perform(0) == 12)
   }
 
   @Test func outputIsReturnedOnlyAfterTheTransactionCommits() async throws {

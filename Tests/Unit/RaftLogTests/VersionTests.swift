@@ -69,7 +69,9 @@ extension StoredJournal {
 
   func apply(_ batch: CommandBatch<Int, Int>) throws -> [Int] {
     let outputs = batch.map { _ in batch.version }
-    storage.commit(batch.map { "\($0.command) at \(batch.version)" }, try batch.checkpoint(outputs))
+    storage.commit(
+      batch.map { "\($0.command) at \(batch.version)" },
+      try batch.checkpoint(outputs, replacing: storage.contents.withLock { $0.rows[0] }))
     return outputs
   }
 

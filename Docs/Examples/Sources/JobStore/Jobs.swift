@@ -54,7 +54,8 @@ public struct Jobs: PersistentStateMachine {
   public func apply(_ batch: CommandBatch<Command, Int64>) async throws -> [Int64] {
     try await pool.write { db in
       let outputs = try batch.map { try execute($0.command, in: db) }
-      try save(batch.checkpoint(outputs), in: db)
+      let stored = try Data.fetchOne(db, sql: "SELECT value FROM checkpoint WHERE id = 0")
+      try save(batch.checkpoint(outputs, replacing: stored), in: db)
       return outputs
     }
   }
@@ -142,9 +143,7 @@ public struct Jobs: PersistentStateMachine {
     return { writer in
       try withTemporaryFile("outgoing") { path in
         try frozen.backup(to: DatabaseQueue(path: path))
-        let result = try DatabaseQueue(path: path).read {
-          try String.fetchOne($0, sql: "PRAGMA integrity_check")
-        }
+        let result = try frozen.read { try String.fetchOne($0, sql: "PRAGMA integrity_check") }
         guard result == "ok" else { throw DatabaseError(message: result) }
         try writer.write(contentsOfFile: path)
       }

@@ -9,7 +9,7 @@ import LogStorage
 ///
 ///     CREATE TABLE checkpoint (id INTEGER PRIMARY KEY, value BLOB NOT NULL)
 ///
-/// `CommandBatch.checkpoint(_:)` returns only the rows that change. Insert or replace each of them,
+/// `CommandBatch.checkpoint(_:replacing:)` returns only the rows that change. Insert or replace each,
 /// and never delete a row. IDs are reused, so the table has at most 100,001 rows.
 public struct Checkpoint: Sendable {
   /// One row of the checkpoint table.
@@ -53,6 +53,11 @@ public struct Checkpoint: Sendable {
     rows =
       [Row(id: 0, value: header.finish())]
       + records.map { Row(id: 1 + $0.sequence % IdempotencyTable.keysMax, value: $0.encoded) }
+  }
+
+  /// Returns the index in the value of row 0, or 0 if it has none.
+  static func index(in header: Bytes?) -> LogIndex {
+    header?.dropFirst(17).prefix(8).reversed().reduce(0) { $0 << 8 | LogIndex($1) } ?? 0
   }
 
   func decode() throws -> (

@@ -46,9 +46,9 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private var firstRetained: LogIndex?
   private var pending = Pending()
   private let transaction = Mutex<Transaction?>(nil)
-  /// The numbers of empty and other transactions around which the checkpoint is still to be read.
-  /// This detects a state machine that fails to save it, and nodes that share a database.
-  private var checks = (empty: 3, commands: 3)
+  /// The number of transactions whose checkpoints are still to be read back. Otherwise a state
+  /// machine that fails to save them could repeat one batch after each restart.
+  private var unverifiedTransactions = 2
   /// The index of the checkpoint that this node last saved or loaded.
   private var checkpointIndex: LogIndex = 0
   /// Whether the database was empty at startup, and this node has not written to it yet.
@@ -212,12 +212,10 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   package func finishBatch(at index: LogIndex) throws {
     try requireStillEmpty()
-    let isChecked = (pending.commands.isEmpty ? checks.empty : checks.commands) > 0
-    if pending.commands.isEmpty { checks.empty -= 1 } else { checks.commands -= 1 }
-    if isChecked, !pending.commands.isEmpty { try checkOwnership() }
     let outputs = try commit(through: index)
     checkpointIndex = index
-    if isChecked {
+    if unverifiedTransactions > 0 {
+      unverifiedTransactions -= 1
       guard try storedIndex() >= index else { throw checkpointNotSaved }
     }
     let finished = exchange(&pending, with: Pending())
@@ -233,19 +231,20 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   private func storedIndex() throws -> LogIndex {
-    try executor.run { [machine] in try await machine.lastCheckpoint() }?.decode().index ?? 0
+    let checkpoint = try executor.run { [machine] in try await machine.lastCheckpoint() }
+    return Checkpoint.index(in: checkpoint?.rows.first { $0.id == 0 }?.value)
   }
 
-  private func checkOwnership() throws {
-    guard case let index = try storedIndex(), index != checkpointIndex else { return }
+  private static func require(_ stored: LogIndex, toBe expected: LogIndex) throws {
+    guard stored != expected else { return }
     throw StateError(
-      description: "another process has moved the database's checkpoint from entry "
-        + "\(checkpointIndex) to \(index), so commands may be missing or repeated in it; stop every "
-        + "node that uses this database, move it aside, and give each node a database of its own, "
-        + "which must be empty")
+      description: "the database's checkpoint is at entry \(stored) instead of \(expected): either "
+        + "apply did not save its checkpoint, or another process has changed it; give each node a "
+        + "database of its own, and start this one with an empty one")
   }
 
   package func migrate(after index: LogIndex) throws {
+    try Self.require(storedIndex(), toBe: checkpointIndex)
     let version = control.version
     let checkpoint = Checkpoint(
       group: group, index: index, control: control, keyCount: keys.insertedCount, records: [])
@@ -268,8 +267,10 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private func commit(through index: LogIndex) throws -> [Machine.Output] {
     transaction.withLock { $0 = Transaction(index: index, control: control, keys: keys) }
     let batch = Batch(version: control.version, elements: pending.commands) {
-      [self, keyed = pending.keyed] outputs in
-      try checkpoint(at: index, caching: keyed.map { try? codec.output?.encode(outputs[$0]) })
+      [self, keyed = pending.keyed, checkpointIndex] outputs, stored in
+      try Self.require(Checkpoint.index(in: stored), toBe: checkpointIndex)
+      return try checkpoint(
+        at: index, caching: keyed.map { try? codec.output?.encode(outputs[$0]) })
     }
     let outputs: [Machine.Output]
     (outputs, firstRetained) = try executor.run { [machine] in
@@ -301,7 +302,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private var checkpointNotSaved: StateError {
     StateError(
       description: "apply did not save its checkpoint; insert or replace the rows of "
-        + "batch.checkpoint(outputs) in every transaction, even if the batch is empty; "
+        + "the batch's checkpoint in every transaction, even if the batch is empty; "
         + rebuildRemedy)
   }
 
@@ -324,7 +325,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   package func capture() throws -> StateCapture {
     // A snapshot of the wrong state would replace the entries that can rebuild the right one.
-    try checkOwnership()
+    try Self.require(storedIndex(), toBe: checkpointIndex)
     let database = try executor.run { [machine] in try await machine.snapshot() }
     return { [group] writer in
       var prefix = ByteWriter(capacity: 16)
