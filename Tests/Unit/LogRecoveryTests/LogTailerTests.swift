@@ -196,11 +196,12 @@ private func smallSegmentOptions() -> LogOptions {
     #expect(result.truncations == [4] && result.indices == [11])
   }
 
-  @Test(arguments: [false, true]) func forgottenEpochHidesNoTruncation(trims: Bool) async throws {
+  @Test(arguments: [false, true], [1, 100] as [LogIndex])
+  func forgottenEpochHidesNoTruncation(trims: Bool, from: LogIndex) async throws {
     let disk = SharedDisk()
     let log = try SegmentedLog.open(disk, options: smallSegmentOptions(), seed: 1)
     _ = try await log.append(contentsOf: Array(repeating: Bytes("old"), count: 100))
-    var tailer = LogTailer(disk, from: trims ? 1 : 100)
+    var tailer = LogTailer(disk, from: from)
     #expect(try tailer.pollOnce().indices.last == 100)
     for index: LogIndex in 10..<90 {
       try await log.truncate(after: index)
@@ -208,10 +209,10 @@ private func smallSegmentOptions() -> LogOptions {
     }
     if trims { try await log.trim(before: 27) }
     try await log.close()
-    if trims {
+    if trims, from == 1 {
       #expect(throws: LogError.self) { try tailer.pollOnce() }
     } else {
-      #expect(try tailer.pollOnce().truncations == [0])
+      #expect(try tailer.pollOnce().truncations == [from == 1 ? 10 : 0])
     }
   }
 

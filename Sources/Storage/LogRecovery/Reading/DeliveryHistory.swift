@@ -25,6 +25,8 @@ struct DeliveryHistory {
 
   /// Covers the first entry, all recent ones, and ever fewer of the older ones, in index order.
   private var fingerprints: [Fingerprint] = []
+  /// The start of the log at the last comparison. No later truncation can reach before it.
+  var firstIndex = LogIndex.max
 
   var isEmpty: Bool { fingerprints.isEmpty }
 
@@ -46,7 +48,7 @@ struct DeliveryHistory {
       start.record($0)
       return true
     }
-    if start.fingerprints.last?.index == index - 1 { self = start }
+    if start.fingerprints.last?.index == index - 1 { fingerprints = start.fingerprints }
   }
 
   /// Returns the last index, up to `limit`, through which `view` has the delivered entries, and
@@ -77,11 +79,12 @@ struct DeliveryHistory {
       || view.commitHint != nil && lastMatch ?? .max < view.firstIndex
         && fingerprints[low - 1].term == view.state.previousTerm
     guard isTrusted || lastMatch ?? .max >= view.firstIndex else { return nil }
-    guard let first = fingerprints.first?.index else {
-      return isTrusted || limit < view.firstIndex ? limit : nil
-    }
+    let start = min(firstIndex, view.firstIndex)
+    guard isTrusted || !isEmpty || limit < start else { return nil }
+    firstIndex = view.firstIndex
+    guard let first = fingerprints.first?.index else { return limit }
     fingerprints.removeSubrange(low...)
     if isTrusted { return low == count ? limit : lastMatch ?? first - 1 }
-    return lastMatch ?? min(limit, first - 1, view.firstIndex - 1)
+    return lastMatch ?? min(limit, first - 1, start - 1)
   }
 }

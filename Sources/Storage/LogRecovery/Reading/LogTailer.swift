@@ -43,7 +43,7 @@ public struct LogTailer {
     pause: @escaping () -> Void
   ) {
     self.init(directory, from: min(from, view.lastIndex + 1), pause: pause)
-    (group, epochs) = (view.state.group, view.epochs)
+    (group, epochs, history.firstIndex) = (view.state.group, view.epochs, view.firstIndex)
     nextIndex = min(nextIndex - 1, (try? lastIndexWithKnownEpoch(in: view)) ?? .max) + 1
   }
 
