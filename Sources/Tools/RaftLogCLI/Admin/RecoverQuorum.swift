@@ -182,7 +182,7 @@ struct RecoverQuorum: RaftlogCommand {
       node                \(name) of cluster \(recovery.group)
       last entry          index \(recovery.last.index), term \(recovery.last.term)
       snapshot index      \(recovery.snapshot.index)
-      kept                all entries through \(recovery.last.index), including uncommitted entries
+      kept                the log through \(recovery.last.index), including uncommitted entries
       lost                any entries that only other nodes have (e.g. after \(recovery.last.index))
       """)
     for finding in recovery.survivor.findings { print("finding             \(finding)") }
