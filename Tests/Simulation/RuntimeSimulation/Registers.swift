@@ -94,7 +94,9 @@ final class RegisterDatabase: PersistentStateMachine {
   func migrate(to version: Int, checkpoint: Checkpoint) throws {
     var next = contents
     try next.registers.migrate(to: version)
-    for row in checkpoint.rows { next.checkpoint[row.id] = row.value.array }
+    for row in try checkpoint.rows(replacing: next.checkpoint[0]) {
+      next.checkpoint[row.id] = row.value.array
+    }
     commit(next)
   }
 
@@ -109,7 +111,7 @@ final class RegisterDatabase: PersistentStateMachine {
     let outputs = try batch.map {
       try next.registers.apply($0.command, context: .init(index: $0.index, version: batch.version))
     }
-    for row in try batch.checkpoint(outputs, replacing: next.checkpoint[0]).rows {
+    for row in try batch.checkpoint(outputs).rows(replacing: next.checkpoint[0]) {
       next.checkpoint[row.id] = row.value.array
     }
     commit(next)

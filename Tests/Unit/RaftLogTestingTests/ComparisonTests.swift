@@ -28,11 +28,11 @@ import Testing
 
     func apply(_ batch: CommandBatch<Int, Int>) throws -> [Int] {
       let outputs = batch.map(\.command)
-      let checkpoint = try batch.checkpoint(
-        outputs, replacing: contents.withLock { $0.checkpoint[0] })
+      let rows = try batch.checkpoint(outputs).rows(
+        replacing: contents.withLock { $0.checkpoint[0] })
       contents.withLock { contents in
         contents.rows += outputs
-        for row in checkpoint.rows { contents.checkpoint[row.id] = Array(row.value) }
+        for row in rows { contents.checkpoint[row.id] = Array(row.value) }
       }
       return outputs
     }

@@ -40,7 +40,7 @@ import Testing
         next.sum += $0.command
         return next.sum
       }
-      for row in try batch.checkpoint(outputs, replacing: next.rows[0]).rows
+      for row in try batch.checkpoint(outputs).rows(replacing: next.rows[0])
       where bug != .omitsCheckpoint {
         next.rows[row.id] = row.value.array
       }

@@ -44,10 +44,11 @@ private final class Storage: Sendable {
 
   var current: Contents { contents.withLock { $0 } }
 
-  func commit(_ events: [String], _ checkpoint: Checkpoint?) {
+  func commit(_ events: [String], _ checkpoint: Checkpoint?) throws {
+    let rows = try checkpoint?.rows(replacing: current.rows[0])
     contents.withLock { contents in
       contents.events += events
-      for row in checkpoint?.rows ?? [] { contents.rows[row.id] = row.value.array }
+      for row in rows ?? [] { contents.rows[row.id] = row.value.array }
     }
   }
 }
@@ -69,9 +70,8 @@ extension StoredJournal {
 
   func apply(_ batch: CommandBatch<Int, Int>) throws -> [Int] {
     let outputs = batch.map { _ in batch.version }
-    storage.commit(
-      batch.map { "\($0.command) at \(batch.version)" },
-      try batch.checkpoint(outputs, replacing: storage.contents.withLock { $0.rows[0] }))
+    try storage.commit(
+      batch.map { "\($0.command) at \(batch.version)" }, try batch.checkpoint(outputs))
     return outputs
   }
 
@@ -101,7 +101,7 @@ private struct Database<Program: Release>: StoredJournal {
   func migrate(to version: Int, checkpoint: Checkpoint) throws {
     let fault = storage.faults.withLock { $0[version] }
     if fault == .throwsBeforeCommit { throw CancellationError() }
-    storage.commit(["migrate \(version)"], fault == .omitsCheckpoint ? nil : checkpoint)
+    try storage.commit(["migrate \(version)"], fault == .omitsCheckpoint ? nil : checkpoint)
     if fault == .throwsAfterCommit { throw CancellationError() }
   }
 }

@@ -54,16 +54,19 @@ public struct Jobs: PersistentStateMachine {
   public func apply(_ batch: CommandBatch<Command, Int64>) async throws -> [Int64] {
     try await pool.write { db in
       let outputs = try batch.map { try execute($0.command, in: db) }
-      let stored = try Data.fetchOne(db, sql: "SELECT value FROM checkpoint WHERE id = 0")
-      try save(batch.checkpoint(outputs, replacing: stored), in: db)
+      try save(batch.checkpoint(outputs), in: db)
       return outputs
     }
   }
 
   private func save(_ checkpoint: Checkpoint, in db: Database) throws {
-    for row in checkpoint.rows {
+    for row in try checkpoint.rows(replacing: firstRow(in: db)) {
       try db.execute(literal: "REPLACE INTO checkpoint VALUES (\(row.id), \(Data(row.value)))")
     }
+  }
+
+  private func firstRow(in db: Database) throws -> Data? {
+    try Data.fetchOne(db, sql: "SELECT value FROM checkpoint WHERE id = 0")
   }
 
   public func lastCheckpoint() async throws -> Checkpoint? {
@@ -140,6 +143,10 @@ public struct Jobs: PersistentStateMachine {
 
   public func snapshot() throws -> StateCapture {
     let frozen = try pool.makeSnapshot()  // Begins a read transaction.
+    // That opened the file again by its path, so check that it is still the one that is written.
+    guard try frozen.read(firstRow) == pool.writeWithoutTransaction(firstRow) else {
+      throw DatabaseError(message: "the database file was replaced; restart the node")
+    }
     return { writer in
       try withTemporaryFile("outgoing") { path in
         try frozen.backup(to: DatabaseQueue(path: path))

@@ -9,7 +9,7 @@ import LogStorage
 ///
 ///     CREATE TABLE checkpoint (id INTEGER PRIMARY KEY, value BLOB NOT NULL)
 ///
-/// `CommandBatch.checkpoint(_:replacing:)` returns only the rows that change. Insert or replace each,
+/// `rows(replacing:)` returns only the rows that change. Insert or replace each of them,
 /// and never delete a row. IDs are reused, so the table has at most 100,001 rows.
 public struct Checkpoint: Sendable {
   /// One row of the checkpoint table.
@@ -26,8 +26,28 @@ public struct Checkpoint: Sendable {
     }
   }
 
-  /// The rows, in no particular order.
-  public let rows: [Row]
+  private let rows: [Row]
+  /// The value of row 0 that this checkpoint replaces.
+  private var previousHeader: Bytes?
+  var header: Bytes? { rows.first { $0.id == 0 }?.value }
+
+  /// Returns the rows to insert or replace, in no particular order.
+  ///
+  /// - Parameter stored: The value of row 0, read in the same transaction, or `nil` if there is none.
+  /// - Throws: `StateError` if that is not what this node saved last, because another process has
+  ///   used or replaced the database. The transaction must then roll back.
+  public func rows(replacing stored: (some Sequence<UInt8>)?) throws -> [Row] {
+    guard stored.map({ Bytes($0) }) == previousHeader else { throw Self.mismatch }
+    return rows
+  }
+
+  static var mismatch: StateError {
+    StateError(
+      description:
+        "checkpoint row 0 is not the one that this node saved last: either apply did not "
+        + "save its checkpoint, or another process has changed the database; stop every node that "
+        + "uses it, keep a copy, and give each node a database of its own, which may be empty")
+  }
 
   /// Creates a checkpoint from all stored rows, or returns `nil` if there are none.
   public init?(rows: [Row]) {
@@ -42,8 +62,9 @@ public struct Checkpoint: Sendable {
 
   init(
     group: UID, index: LogIndex, control: ControlState, keyCount: Int,
-    records: [IdempotencyTable.Record]
+    records: [IdempotencyTable.Record], replacing previousHeader: Bytes?
   ) {
+    self.previousHeader = previousHeader
     var header = ByteWriter(capacity: 64)
     header.u8(Self.format)
     header.uid(group)
@@ -53,11 +74,6 @@ public struct Checkpoint: Sendable {
     rows =
       [Row(id: 0, value: header.finish())]
       + records.map { Row(id: 1 + $0.sequence % IdempotencyTable.keysMax, value: $0.encoded) }
-  }
-
-  /// Returns the index in the value of row 0, or 0 if it has none.
-  static func index(in header: Bytes?) -> LogIndex {
-    header?.dropFirst(17).prefix(8).reversed().reduce(0) { $0 << 8 | LogIndex($1) } ?? 0
   }
 
   func decode() throws -> (

@@ -1,4 +1,3 @@
-import LogBuffers
 public import LogFormat
 import LogStorage
 
@@ -21,7 +20,7 @@ public struct CommandBatch<Command: Sendable, Output>: RandomAccessCollection, S
   /// The active version for all commands in the batch. See `CommandContext.version`.
   public let version: Int
   let elements: [Element]
-  let makeCheckpoint: @Sendable ([Output], Bytes?) throws -> Checkpoint
+  let makeCheckpoint: @Sendable ([Output]) throws -> Checkpoint
 
   /// Always 0.
   public var startIndex: Int { 0 }
@@ -34,17 +33,11 @@ public struct CommandBatch<Command: Sendable, Output>: RandomAccessCollection, S
   ///
   /// If the transaction is retried, call this method again.
   ///
-  /// - Parameters:
-  ///   - outputs: The outputs that `apply` will return, one for each command.
-  ///   - stored: The value of checkpoint row 0, read in this transaction, or `nil` if there is none.
-  ///     It shows whether another process has replaced the database or applied commands to it.
-  /// - Throws: `StateError` if `stored` is not what this node saved last, if the number of outputs
-  ///   is wrong, or if `apply` has already returned. The transaction must then roll back.
-  public func checkpoint(_ outputs: [Output], replacing stored: (some Sequence<UInt8>)?) throws
-    -> Checkpoint
-  {
+  /// - Parameter outputs: The outputs that `apply` will return, one for each command.
+  /// - Throws: `StateError` if the number of outputs is wrong or `apply` has already returned.
+  public func checkpoint(_ outputs: [Output]) throws -> Checkpoint {
     try validate(outputs)
-    return try makeCheckpoint(outputs, stored.map { Bytes($0) })
+    return try makeCheckpoint(outputs)
   }
 
   func validate(_ outputs: [Output]) throws(StateError) {

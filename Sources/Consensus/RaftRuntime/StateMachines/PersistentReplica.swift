@@ -49,8 +49,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   /// The number of transactions whose checkpoints are still to be read back. Otherwise a state
   /// machine that fails to save them could repeat one batch after each restart.
   private var unverifiedTransactions = 2
-  /// The index of the checkpoint that this node last saved or loaded.
-  private var checkpointIndex: LogIndex = 0
+  /// Row 0 of the checkpoint that this node last saved or loaded.
+  private var header: Bytes?
   /// Whether the database was empty at startup, and this node has not written to it yet.
   private var wasEmpty = false
   /// False while a sole founder adopts the database, which is then the only copy of its data.
@@ -187,7 +187,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     guard let stored = try checkpoint?.decode() else { return nil }
     try requireSupport(for: stored.control.version, of: "database")
     (control, keys, self.firstRetained) = (stored.control, stored.keys, firstRetained)
-    checkpointIndex = stored.index
+    header = checkpoint?.header
     return (stored.group, stored.index)
   }
 
@@ -212,11 +212,11 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   package func finishBatch(at index: LogIndex) throws {
     try requireStillEmpty()
+    let previous = header
     let outputs = try commit(through: index)
-    checkpointIndex = index
     if unverifiedTransactions > 0 {
       unverifiedTransactions -= 1
-      guard try storedIndex() >= index else { throw checkpointNotSaved }
+      if header != previous, try storedHeader() == previous { throw checkpointNotSaved }
     }
     let finished = exchange(&pending, with: Pending())
     if let observer {
@@ -230,31 +230,25 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     }
   }
 
-  private func storedIndex() throws -> LogIndex {
-    let checkpoint = try executor.run { [machine] in try await machine.lastCheckpoint() }
-    return Checkpoint.index(in: checkpoint?.rows.first { $0.id == 0 }?.value)
-  }
-
-  private static func require(_ stored: LogIndex, toBe expected: LogIndex) throws {
-    guard stored != expected else { return }
-    throw StateError(
-      description: "the database's checkpoint is at entry \(stored) instead of \(expected): either "
-        + "apply did not save its checkpoint, or another process has changed it; give each node a "
-        + "database of its own, and start this one with an empty one")
+  private func storedHeader() throws -> Bytes? {
+    try executor.run { [machine] in try await machine.lastCheckpoint() }?.header
   }
 
   package func migrate(after index: LogIndex) throws {
-    try Self.require(storedIndex(), toBe: checkpointIndex)
     let version = control.version
     let checkpoint = Checkpoint(
-      group: group, index: index, control: control, keyCount: keys.insertedCount, records: [])
+      group: group, index: index, control: control, keyCount: keys.insertedCount, records: [],
+      replacing: header)
     try executor.run { [machine] in try await machine.migrate(to: version, checkpoint: checkpoint) }
     // Without its checkpoint, the migration would run again after a restart.
-    guard try loadCheckpoint()?.index == index, control.version == version else {
-      control.version = version
+    let stored = try storedHeader()
+    guard stored == checkpoint.header else {
+      if stored != header { throw Checkpoint.mismatch }
       throw StateError(
         description: "migrate(to:checkpoint:) did not save its checkpoint; \(rebuildRemedy)")
     }
+    header = stored
+    firstRetained = try executor.run { [machine] in try await machine.firstRetainedIndex() }
   }
 
   package func abandonBatch(after error: any Error) {
@@ -267,10 +261,9 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   private func commit(through index: LogIndex) throws -> [Machine.Output] {
     transaction.withLock { $0 = Transaction(index: index, control: control, keys: keys) }
     let batch = Batch(version: control.version, elements: pending.commands) {
-      [self, keyed = pending.keyed, checkpointIndex] outputs, stored in
-      try Self.require(Checkpoint.index(in: stored), toBe: checkpointIndex)
-      return try checkpoint(
-        at: index, caching: keyed.map { try? codec.output?.encode(outputs[$0]) })
+      [self, keyed = pending.keyed, header] outputs in
+      try checkpoint(
+        at: index, replacing: header, caching: keyed.map { try? codec.output?.encode(outputs[$0]) })
     }
     let outputs: [Machine.Output]
     (outputs, firstRetained) = try executor.run { [machine] in
@@ -281,10 +274,17 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       throw checkpointNotSaved
     }
     keys.update(changes)
+    header =
+      Checkpoint(
+        group: group, index: index, control: control, keyCount: keys.insertedCount, records: [],
+        replacing: nil
+      ).header
     return outputs
   }
 
-  private func checkpoint(at index: LogIndex, caching outputs: [Bytes?]) throws -> Checkpoint {
+  private func checkpoint(at index: LogIndex, replacing header: Bytes?, caching outputs: [Bytes?])
+    throws -> Checkpoint
+  {
     try transaction.withLock { transaction in
       guard transaction?.index == index, let keys = transaction?.keys,
         let control = transaction?.control
@@ -294,7 +294,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       let changes = keys.changes(caching: outputs)
       transaction?.changes = changes
       return Checkpoint(
-        group: group, index: index, control: control, keyCount: keys.insertedCount, records: changes
+        group: group, index: index, control: control, keyCount: keys.insertedCount,
+        records: changes, replacing: header
       )
     }
   }
@@ -325,7 +326,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   package func capture() throws -> StateCapture {
     // A snapshot of the wrong state would replace the entries that can rebuild the right one.
-    try Self.require(storedIndex(), toBe: checkpointIndex)
+    guard try storedHeader() == header else { throw Checkpoint.mismatch }
     let database = try executor.run { [machine] in try await machine.snapshot() }
     return { [group] writer in
       var prefix = ByteWriter(capacity: 16)

@@ -34,7 +34,7 @@ public protocol PersistentStateMachine<Command, Output>: StateMachineProtocol, S
   /// - Throws: Any error, to halt this node.
   func hasData() async throws -> Bool
 
-  /// Applies committed commands and saves the batch's checkpoint, in one transaction.
+  /// Applies committed commands and saves `batch.checkpoint(outputs)`, in one transaction.
   ///
   /// Callers receive their outputs after this method returns. The transaction must be atomic but
   /// need not be synced, because the node replays the commands that a power failure undoes.
@@ -98,7 +98,7 @@ extension PersistentStateMachine {
   ///   - version: The version that becomes active.
   ///   - checkpoint: The rows to insert or replace.
   public func migrate(to version: Int, checkpoint: Checkpoint) async throws {
-    _ = try await apply(CommandBatch(version: version, elements: []) { _, _ in checkpoint })
+    _ = try await apply(CommandBatch(version: version, elements: []) { _ in checkpoint })
   }
 
   /// Returns `nil`, so the log is compacted after each snapshot.
