@@ -77,7 +77,8 @@ struct Read: RaftlogCommand {
       let prefix = error.message.hasPrefix("\(directory.path): ") ? "" : "\(data.path): "
       let status: ExitStatus = error.code == .lost ? .lost : .corrupt
       throw CommandFailure(
-        max(status, Self.exitStatus(scan.findings)), prefix + error.message + advice)
+        max(status, Self.exitStatus(scan.findings)),
+        prefix + error.message + (error.message.hasSuffix(advice) ? "" : advice))
     }
     let status = Self.exitStatus(scan.findings)
     if let doubt = try doubts.get().first {

@@ -216,6 +216,16 @@ private func smallSegmentOptions() -> LogOptions {
     }
   }
 
+  @Test func changeIsAnErrorIfNothingCanBeCompared() throws {
+    var log = try LogFixture()
+    try log.segment.appendEntry()
+    try log.disk.remove(log.roll(isSealed: true).name)
+    var tailer = LogTailer(log.disk, from: 2)
+    #expect(try tailer.pollOnce() == PollResult())
+    try log.segment.appendEntry()
+    #expect(throws: LogError.self) { try tailer.pollOnce() }
+  }
+
   @Test func missingSegmentThatTheComparisonNeedsIsAnError() throws {
     var (log, tailer) = try makeTailedLog(2)
     let first = try log.roll(isSealed: true)

@@ -15,6 +15,7 @@ public struct LogTailer {
   private var view: LogView?
   private var manifestNumber: UInt64 = 0
   private var group: UID?
+  private var isFirstPoll = true
   private var history = DeliveryHistory()
   /// The epochs of the log to which `nextIndex` refers, if they are known.
   private var epochs: EpochHistory?
@@ -98,13 +99,12 @@ public struct LogTailer {
     throws
   {
     // Without epochs, as on a member, there are only the fingerprints.
-    var (unchanged, isTrusted) = (nextIndex - 1, history.isEmpty)
+    var (unchanged, isTrusted) = (nextIndex - 1, isFirstPoll)
     if let epochs, let current = view.epochs, let oldest = current.epochs.first {
       // Without a common epoch, all current ones are new, and older ones may have been forgotten.
       let common = epochs.lastCommonIndex(with: current)
       unchanged = min(unchanged, common ?? oldest.firstIndex - 1)
-      isTrusted =
-        common != nil || epochs.epochs.isEmpty && current.epochs.count < EpochHistory.countMax
+      isTrusted = common != nil
     }
     guard
       var lastValid = try history.reconcile(with: view, through: unchanged, isTrusted: isTrusted)
@@ -115,7 +115,7 @@ public struct LogTailer {
           + "\(nextIndex) were replaced; start a new reader", firstIndex: view.firstIndex)
     }
     if !view.endsInDamage { lastValid = min(lastValid, view.lastIndex) }
-    epochs = view.epochs
+    (epochs, isFirstPoll) = (view.epochs, false)
     guard lastValid + 1 < nextIndex else { return }
     onTruncation(lastValid)
     nextIndex = lastValid + 1
