@@ -226,6 +226,15 @@ private func smallSegmentOptions() -> LogOptions {
     #expect(throws: LogError.self) { try tailer.pollOnce() }
   }
 
+  @Test func lostReplacementOfADeliveredEntryIsAnError() throws {
+    var (log, tailer) = try makeTailedLog(1)
+    let replacement = try log.segment.appendBatch([.filler(9)], truncateAfter: 7)
+    for _ in 1...2 { try log.segment.appendEntry() }
+    try log.close()
+    try log.segment.zero(replacement.range)
+    #expect(throws: LogError.self) { try tailer.pollOnce() }
+  }
+
   @Test func missingSegmentThatTheComparisonNeedsIsAnError() throws {
     var (log, tailer) = try makeTailedLog(2)
     let first = try log.roll(isSealed: true)

@@ -66,7 +66,8 @@ struct DeliveryHistory {
       let probe = max((low + high) / 2, 2 * high - count - 1)
       let expected = fingerprints[probe]
       var isUnchanged = expected.index < view.firstIndex
-      try view.read(from: expected.index, to: expected.index, onDamage: { throw $0 }) {
+      // This also throws if a lost frame may have replaced the entry.
+      try view.replay(from: expected.index, to: expected.index) {
         isUnchanged = Fingerprint($0[0]) == expected
         return false
       }
