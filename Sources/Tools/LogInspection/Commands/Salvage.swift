@@ -58,13 +58,13 @@ struct Salvage: InspectCommand {
     let losses = try Self.lostWithSnapshot(original) + original.knownLosses()
     tally.report(
       Loss.remainder(of: losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
+    let doubts = try original.doubts()
+    let status = doubts.report(isComplete: tally.missing.isEmpty)
     if tally.mayMixHistories {
       throw CommandFailure(
         .corrupt,
         "\(original.path): a writer may have replaced entries during the export; stop it and retry")
     }
-    let doubts = try original.doubts()
-    let status = doubts.report(isComplete: tally.missing.isEmpty)
     let written = TextFormat.count(tally.entryCount, "entry", "entries")
     Output.printDiagnostic("\(written) written, \(tally.summary(isCertain: doubts.isEmpty))")
     return status
