@@ -217,7 +217,8 @@ let package = Package(
       "RaftTransport", "SimulatedIO", "TestSupport", logging, nio("NIOCore"), nio("NIOEmbedded"),
       nio("NIOPosix"), system),
     tests(
-      "RaftLogTestingTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogStorage", "Raft",
+      "RaftLogTestingTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
+      "LogStorage", "Raft",
       "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO"),
     tests(
       "RaftSimulationTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
