@@ -13,10 +13,13 @@ package final class BackgroundRelease: Sendable {
   /// Holds the only reference, so that the caller cannot end up releasing it last.
   private let value: Mutex<(any Sendable)?>
 
-  private init(_ value: consuming any Sendable) { self.value = Mutex(value) }
+  /// Not inlined, so that the compiler's temporary copies end before the other thread can run.
+  @inline(never)
+  private init(_ take: () -> any Sendable) { value = Mutex(take()) }
 
-  package static func release(_ value: consuming any Sendable) {
-    let holder = BackgroundRelease(value)
+  /// Frees the value that `take` moves out of its owner.
+  package static func release(_ take: @autoclosure () -> any Sendable) {
+    let holder = BackgroundRelease(take)
     queue.async { holder.value.withLock { $0 = nil } }
   }
 }

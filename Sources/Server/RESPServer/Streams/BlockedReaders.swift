@@ -121,7 +121,7 @@ package final class BlockedReaders {
   /// Lets all jobs use the latest keyspace, because the log or the memory of the copy is needed.
   func discardFrozenKeyspace() {
     // This may be the last reference to keys that have been deleted.
-    if let keyspace = frozen.take()?.keyspace { BackgroundRelease.release(consume keyspace) }
+    if frozen != nil { BackgroundRelease.release(frozen.take()?.keyspace) }
   }
 
   // MARK: Jobs
