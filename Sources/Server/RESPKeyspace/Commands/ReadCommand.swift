@@ -69,6 +69,7 @@ extension ReadCommand {
     switch self {
     case .exists(let keys), .getMany(let keys): keys.count
     case .streamRead(let read): read.sources.count
+    case .constant(.array(let lines)): lines.count
     default: 1
     }
   }

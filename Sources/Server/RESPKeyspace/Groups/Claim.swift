@@ -89,7 +89,7 @@ package struct AutoClaim: Hashable, Sendable {
   fileprivate static let attemptsFactor = 10
   /// Finding scattered pending records decodes the records between them. After this many in one
   /// entry, a scan returns its cursor early.
-  fileprivate static let scannedRecordsMax = 1 << 17
+  fileprivate static let scannedRecordsMax = 1 << 16
 
   init(_ arguments: inout Arguments) throws(CommandError) {
     target = try ClaimTarget(&arguments, command: "XAUTOCLAIM")
