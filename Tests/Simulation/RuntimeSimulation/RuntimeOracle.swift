@@ -55,6 +55,9 @@ final class RuntimeOracle: @unchecked Sendable {
   }
   /// Whether a minority of the clocks may be days behind. The log's time can then lag by an outage.
   var hasSlowMinority = false
+  /// Whether an entry has had a time from the correct clocks. A new log whose first quorum includes
+  /// a slow clock starts at that clock's time.
+  var hasReachedCorrectTime = false
   /// The longest delay of a message so far, in milliseconds. A reading of a clock can be that late.
   var messageDelayMax = 0
   /// The last time at which a node installed a snapshot or ran out of space, in nanoseconds.

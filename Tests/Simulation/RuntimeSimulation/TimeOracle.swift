@@ -68,6 +68,7 @@ final class TimeOracle: @unchecked Sendable {
     if let leader = oracle.leaders[term], wrongClocks[leader] ?? 0 != 0 {
       oracle.count(.entryFromWrongClock)
     }
+    if time > -Self.day { oracle.hasReachedCorrectTime = true }
     let (slowest, fastest) = (oracle.clockErrorRange.lowerBound, oracle.clockErrorRange.upperBound)
     if time > Int(oracle.world.now / 1_000_000) + fastest + Self.tolerance {
       fail("is in the future")

@@ -3,7 +3,8 @@
 /// The key must not expire early by the clocks of the leaders, and must never come back.
 final class LockModel {
   private struct Lease {
-    /// The simulated time at which the `SET` was sent, plus the TTL.
+    /// The simulated time at which the `SET` was sent, plus the TTL. It is 0 if the log has never
+    /// had the right time, which the guarantee presumes.
     let deadlineMilliseconds: Int
     var isRejected = false
     var isReleaseRequested = false
@@ -27,7 +28,8 @@ final class LockModel {
 
   /// Returns a new token.
   func beginAcquire(ttlMilliseconds: Int) -> Int {
-    leases.append(Lease(deadlineMilliseconds: clocks.elapsed + ttlMilliseconds))
+    let isTimeRight = !oracle.hasSlowMinority || oracle.hasReachedCorrectTime
+    leases.append(Lease(deadlineMilliseconds: isTimeRight ? clocks.elapsed + ttlMilliseconds : 0))
     return leases.count - 1
   }
 

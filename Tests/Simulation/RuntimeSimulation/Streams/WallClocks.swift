@@ -26,8 +26,8 @@ final class WallClocks {
 
   /// How much further than the simulated time the log's time can advance, in milliseconds.
   var spread: Int {
-    if oracle.hasSlowMinority { return elapsed }
-    return oracle.clockErrorRange.count - 1 + Self.error + oracle.messageDelayMax
+    oracle.clockErrorRange.count - 1 + Self.error
+      + (oracle.hasSlowMinority ? elapsed : oracle.messageDelayMax)
   }
 
   /// The latest time that an entry can have, in milliseconds since 1970.
