@@ -56,6 +56,19 @@ import Testing
     #expect(stopped.findings.map(\.verdict) == [.badManifestCopy])
   }
 
+  @Test func outdatedManifestsAreReportedWhileWriterMakesEdits() throws {
+    var (log, _) = try makeTwoSegmentLog()
+    func loseEdit() {
+      #expect(throws: Never.self) {
+        try log.appendEdit([], copies: [])
+        try log.segment.appendBatch([.filler(10)], manifestEdit: log.position.number)
+      }
+    }
+    loseEdit()
+    let scan = try StableScan(InterceptingDisk(log.disk, lockStates: [true]), pause: loseEdit)
+    #expect(scan.findings.map(\.verdict) == [.corruptManifest])
+  }
+
   /// An unsealed segment is normal while a writer is live, even if the writer has only just locked
   /// the directory.
   @Test func writerThatStartsDuringScanIsDetected() throws {

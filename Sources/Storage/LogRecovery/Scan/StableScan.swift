@@ -150,21 +150,14 @@ public struct StableScan: Sendable {
 
 /// Identifies the same finding across scans.
 ///
-/// The key for a segment break omits the verdict and detail, because both can change as the active
-/// segment grows.
+/// A race moves with the writer, and damage stays in its place. The verdict and the detail are
+/// omitted, because they also depend on what the writer does elsewhere.
 private struct FindingKey: Hashable {
-  let verdict: Verdict?
   let preventsOpen: Bool
   let file: String
   let offset: Int?
-  let detail: String
 
   init(_ finding: Finding) {
-    let isBreak = if case .segmentBreak = finding.evidence { true } else { false }
-    verdict = isBreak ? nil : finding.verdict
-    preventsOpen = finding.verdict.preventsOpen
-    file = finding.file
-    offset = finding.offset
-    detail = isBreak ? "" : finding.detail
+    (preventsOpen, file, offset) = (finding.verdict.preventsOpen, finding.file, finding.offset)
   }
 }
