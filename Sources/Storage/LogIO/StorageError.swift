@@ -38,6 +38,8 @@ public struct StorageError: Error, Hashable, Sendable {
   public let path: String
   /// The error that the system call returned.
   public let errno: Errno
+  /// Whether a segment was not found because the log has dropped it since it was scanned.
+  package var wasDeletedByWriter = false
   /// The byte offset in the file, if the operation has one.
   public let offset: Int?
 
@@ -129,6 +131,8 @@ extension StorageError: CustomStringConvertible {
     let remedy =
       if isInvalidLockFile {
         "; not a regular file: move it so that the log can create its lock file"
+      } else if wasDeletedByWriter {
+        "; a concurrent trim or truncation has deleted it"
       } else if errno == .tooManyOpenFiles {
         "; raise the open file limit (ulimit -n)"
       } else {

@@ -43,7 +43,7 @@ struct Read: RaftlogCommand {
 
   func execute() throws -> ExitStatus {
     let directory = try open()
-    let scan = try scanDirectory(directory)
+    let scan = try StableScan(directory, pause: { Pause.milliseconds(20) })
     let diagnosis = scan.diagnosis
     if diagnosis.isUninitialized {
       throw LogError(.noLog, "\(data.path): the directory contains no log")
@@ -71,7 +71,7 @@ struct Read: RaftlogCommand {
     let doubts = Result { try scan.doubts(about: range.indices) }
     if follow { scan.closeRetainedFiles() }
     do {
-      try follow ? tail(view, from: first, directory) : print(view, from: first, directory)
+      try follow ? tail(view, from: first, directory) : print(view, from: first)
     } catch let error as LogError where error.code == .corrupt || error.code == .lost {
       // Errors from `LogTailer` already start with the directory path.
       let prefix = error.message.hasPrefix("\(directory.path): ") ? "" : "\(data.path): "
@@ -117,10 +117,6 @@ struct Read: RaftlogCommand {
     }
   }
 
-  private func scanDirectory(_ directory: POSIXDirectory) throws -> StableScan {
-    try StableScan(directory, pause: { Pause.milliseconds(20) })
-  }
-
   /// Returns whether to print a finding.
   ///
   /// Findings of severity `corrupt` or higher are always printed. Other findings are hidden while a
@@ -133,34 +129,19 @@ struct Read: RaftlogCommand {
   // MARK: Printing
 
   /// Prints the requested entries that existed at the time of the scan.
-  private func print(_ view: LogView, from first: LogIndex, _ directory: POSIXDirectory) throws {
+  private func print(_ view: LogView, from first: LogIndex) throws {
     var output = Output.standard
-    var (next, since) = (first, since)
+    var since = since
     do {
-      try view.replay(from: next, to: range.to ?? .max) { entries in
+      try view.replay(from: first, to: range.to ?? .max) { entries in
         for entry in entries { try print(entry, since: &since, to: &output) }
-        next = entries.last!.index + 1
         return true
       }
     } catch let error as LogError {
       try output.flush()
-      throw try trimError(at: next, replacing: error, directory) ?? error
+      throw error
     }
     try output.flush()
-  }
-
-  /// Returns a `trimmed` error if `error` occurred because a concurrent trim deleted a
-  /// segment. Otherwise returns `nil`.
-  private func trimError(
-    at next: LogIndex, replacing error: LogError, _ directory: POSIXDirectory
-  ) throws -> LogError? {
-    guard error.storageError?.isNotFound == true,
-      let first = LogView(try scanDirectory(directory))?.firstIndex, first > next
-    else { return nil }
-    return LogError(
-      .trimmed,
-      "\(data.path): a concurrent trim deleted \(RangeFormat.entries(next, first - 1)); "
-        + "the log now begins at \(first)")
   }
 
   private func tail(_ view: LogView, from first: LogIndex, _ directory: POSIXDirectory) throws {

@@ -56,6 +56,17 @@ import Testing
     #expect(stopped.findings.map(\.verdict) == [.badManifestCopy])
   }
 
+  @Test(arguments: [true, false]) func readerTellsLaterTrimFromLoss(isTrimmed: Bool) throws {
+    var (log, first) = try makeTwoSegmentLog()
+    let view = try #require(LogView(try StableScan(log.disk)))
+    if isTrimmed {
+      try log.appendEdit([.logStart(3, previousTerm: 0), .dropped(first.header.uid)])
+    }
+    try log.disk.remove(first.name)
+    let error = #expect(throws: LogError.self) { try view.replay { _ in true } }
+    #expect(error?.code == (isTrimmed ? .trimmed : .lost))
+  }
+
   @Test func outdatedManifestsAreReportedWhileWriterMakesEdits() throws {
     var (log, _) = try makeTwoSegmentLog()
     func loseEdit() {

@@ -72,7 +72,9 @@ public struct LogTailer {
       if didChange { try rewindIfTruncated(with: view, onTruncation) }
       nextIndex = max(nextIndex, view.firstIndex)
       if didChange, history.isEmpty { try history.recordStart(at: nextIndex, of: view) }
-      guard view.lastIndex >= nextIndex || view.endsInDamage else { return didChange }
+      guard view.lastIndex >= nextIndex || view.endsInDamage || !view.isManifestCurrent else {
+        return didChange
+      }
       var didDeliver = false
       try view.replay(from: nextIndex, to: lastIndexWithKnownEpoch(in: view)) { entries in
         let shouldContinue = try visit(entries)

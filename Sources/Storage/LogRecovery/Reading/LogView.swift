@@ -44,6 +44,7 @@ public struct LogView: Sendable {
   public private(set) var lastIndex: LogIndex
   /// Whether the log ends in damage of unknown extent.
   package var endsInDamage: Bool { segments.last?.endsInDamage == true }
+  var isManifestCurrent: Bool { confirmed.isManifestCurrent }
   private(set) var segments: [SegmentView]
   /// The scan of the active segment.
   private var active: SegmentScan?
@@ -204,7 +205,7 @@ public struct LogView: Sendable {
           file, header: segment.header, path: segment.record.fileName, windowBytes: 2 << 20)
       } catch {
         let damage = LogError(
-          error.isNotFound ? .lost : .storage,
+          error.wasDeletedByWriter ? .trimmed : error.isNotFound ? .lost : .storage,
           "\(RangeFormat.entries(max(next, segment.record.firstIndex), segment.lastIndex)) "
             + "cannot be read: \(error)",
           storageError: error)
@@ -272,8 +273,10 @@ public struct LogView: Sendable {
     return evidence.isClusterMember ? evidence.watermark.record?.commit.index ?? 0 : nil
   }
 
-  /// Returns false if `watermark` proves that the active segment has frames beyond this view.
+  /// Returns false if `watermark` proves that there are frames or manifest edits beyond this view.
   func reaches(_ watermark: WatermarkEvidence) -> Bool {
+    let edit = diagnosis.evidence.manifest?.lastEditNumber ?? 0
+    guard watermark.record?.manifestEdit ?? 0 <= edit else { return false }
     guard let active else { return true }
     return watermark.durableOrdinal(of: active.header.uid) <= active.end.ordinal
   }

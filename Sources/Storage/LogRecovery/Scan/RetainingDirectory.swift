@@ -55,18 +55,23 @@ final class RetainingDirectory: StorageDirectory {
       }
       return file
     } catch {
-      guard error.isNotFound, let file = state.withLock({ $0.files[segment] }), wasRepacked(segment)
+      var error = error
+      let (file, isScanning) = state.withLock { ($0.files[segment], $0.isScanning) }
+      guard error.isNotFound, file != nil || !isScanning, let current = currentSegments(),
+        !current.contains(where: { $0.name == segment })
       else { throw error }
-      return file
+      let wasRepacked = current.contains {
+        $0.purpose == .repacked && $0.end?.index ?? 0 >= segment.firstIndex
+      }
+      if wasRepacked, let file { return file }
+      error.wasDeletedByWriter = !wasRepacked
+      throw error
     }
   }
 
-  /// Returns `false` if the file was instead compacted, truncated or lost, which readers report.
-  private func wasRepacked(_ name: SegmentName) -> Bool {
+  private func currentSegments() -> [SegmentRecord]? {
     let copies = ManifestHeader.names.compactMap { try? ManifestCopy.read($0, in: base).scan }
-    let segments = copies.max { $0.lastEditNumber < $1.lastEditNumber }?.state.segments ?? []
-    return !segments.contains { $0.name == name }
-      && segments.contains { $0.purpose == .repacked && $0.end?.index ?? 0 >= name.firstIndex }
+    return copies.max { $0.lastEditNumber < $1.lastEditNumber }?.state.segments
   }
 
   var path: String { base.path }
