@@ -153,6 +153,29 @@ import Testing
     }
   }
 
+  @Test func quorumRecoveryRejectsADatabaseWithOtherEntries() throws {
+    let databases = [Database(), Database(), Database()]
+    let cluster = try makeCluster(databases[0], databases[1], databases[2])
+    try cluster.perform(5)
+    let old = try cluster.leader()
+    cluster.isolate(old)
+    for _ in 0..<6 { cluster.start { _ = try? await cluster[old].perform(1) } }
+    cluster.advance(by: .milliseconds(50))
+    cluster.kill(old)
+    let new = try cluster.leader()
+    try cluster.perform(100, on: new)
+    for id in cluster.nodes where id != old { cluster.kill(id) }
+    let recovered = SimulatedDisk()
+    _ = try QuorumRecovery(from: cluster[diskOf: old]).createCluster(
+      new, at: cluster.address(of: new), in: recovered, options: .small, seed: 9,
+      reporter: StorageReporter(nil))
+    cluster[diskOf: new] = recovered
+    try cluster.restart(new)
+    cluster.advance(by: .seconds(1))
+    #expect("\(cluster[new].outcome as Any)".contains("than the recovered log"))
+    #expect(databases[Int(new) - 1].sum == 105)
+  }
+
   @Test func restoreFillsAnEmptyDatabaseAndRejectsANewerOne() async throws {
     let database = Database()
     let old = try makeCluster(database)

@@ -285,6 +285,7 @@ extension TestCluster {
         return Database<Two>(storage: storage, firstRetained: index).node(configuration)
       }
     }
+    #expect(try makeCluster(seed: 1, adopting: "a").failure(of: 1).contains("database is empty"))
     try makeCluster(seed: 1, adopting: nil).perform(1, idempotencyKey: "a")
     let refusal = try makeCluster(seed: 2, adopting: "another").failure(of: 1)
     let id = try #require(refusal.split(separator: "\"").dropFirst().first)

@@ -69,9 +69,11 @@ package final class Applier: @unchecked Sendable {
   /// Loads the state at startup, and restores the snapshot if it is newer.
   ///
   /// - Returns: The index of the last applied entry.
-  package func open(_ snapshot: SnapshotFile?, group: UID, incarnation: UID) throws -> LogIndex {
+  package func open(
+    _ snapshot: SnapshotFile?, group: UID, incarnation: UID, epochID: (LogIndex) throws -> UInt64?
+  ) throws -> LogIndex {
     applied = try mutate { state in
-      try state.open(group: group, incarnation: incarnation) {
+      try state.open(group: group, incarnation: incarnation, epochID: epochID) {
         guard let snapshot, snapshot.info.position.index > 0 else { return nil }
         var reader = StateReader(snapshot.stateReader)
         let header = try StateHeader(from: &reader, expecting: kind)

@@ -23,8 +23,12 @@ package protocol ReplicaState: AnyObject, Sendable {
 
   /// Loads any state that survived the last run, and returns the index of its last entry.
   ///
-  /// `snapshot` opens the node's newest snapshot, if there is one.
-  func open(group: UID, incarnation: UID, snapshot: () throws -> OpenedSnapshot?) throws -> LogIndex
+  /// `snapshot` opens the node's newest snapshot, if there is one. `epochID` returns the epoch of an
+  /// entry in the log, or `nil` unless that began after the snapshot.
+  func open(
+    group: UID, incarnation: UID, epochID: (LogIndex) throws -> UInt64?,
+    snapshot: () throws -> OpenedSnapshot?
+  ) throws -> LogIndex
 
   /// Applies a data entry. Unless this method throws, the state must complete `proposer` by the end
   /// of the batch.
@@ -60,7 +64,10 @@ extension ReplicaState {
   package func apply(_ command: RetentionCommand, at index: LogIndex) {}
   package func requireNoData() {}
   package func adopt(into group: UID) {}
-  package func open(group: UID, incarnation: UID, snapshot: () throws -> OpenedSnapshot?)
+  package func open(
+    group: UID, incarnation: UID, epochID: (LogIndex) throws -> UInt64?,
+    snapshot: () throws -> OpenedSnapshot?
+  )
     -> LogIndex
   { 0 }
   package func applyWithoutPayloads(_ stored: StoredBatch) -> Bool { false }

@@ -304,7 +304,9 @@ final class NodeStartup: @unchecked Sendable {
   /// Returns the index of the last entry that the state machine has applied.
   private func openStateMachine(of node: borrowing OpenedNode, group: UID) throws -> LogIndex {
     do {
-      var applied = try applier.open(node.snapshot, group: group, incarnation: node.incarnation)
+      var applied = try applier.open(node.snapshot, group: group, incarnation: node.incarnation) {
+        try epochID(at: $0, of: node)
+      }
       // A sole member activates its version at once. If the program then failed to replay the log,
       // the previous one could not start either.
       while applier.activeVersion < applier.supportedVersion, node.isLogFinal,
@@ -321,6 +323,19 @@ final class NodeStartup: @unchecked Sendable {
         ?? NodeError(
           code: .stateMachine, message: "the state machine cannot load its state: \(error)")
     }
+  }
+
+  private func epochID(at index: LogIndex, of node: borrowing OpenedNode) throws -> UInt64? {
+    for start in node.engine.terms.runs.reversed().map(\.firstIndex) {
+      guard start <= index, start > node.snapshotIndex,
+        let request = node.engine.readRequest(from: start)
+      else { continue }
+      let batch = try io.readForApply(.disk(request), bytesMax: 1).first?.batch
+      if let id = try batch?.entries().first(where: { $0.index == start })?.noopContents?.epochID {
+        return id
+      }
+    }
+    return nil
   }
 
   private func didOpen(_ member: OpenMember) {

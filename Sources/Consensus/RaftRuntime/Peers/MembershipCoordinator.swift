@@ -193,8 +193,8 @@ final class MembershipCoordinator: @unchecked Sendable {
       let peer = pending.address
       return rejectPendingMember(
         "node \(peer.id) at \(peer.address) is unreachable or has not joined; start it there "
-          + "with the join option (`--join` or NodeConfiguration.join) and this cluster's name, "
-          + "if it has one, then repeat the request")
+          + "with the join option (`--join` or NodeConfiguration.join), this cluster's name if it "
+          + "has one, and an empty data directory and database, then repeat the request")
     }
     host.announce()
     host.execute(at: host.now + Self.probeInterval) { [self] in

@@ -102,6 +102,11 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       }
     } else if try hasData() {
       control.adoptedFingerprint = try fingerprint()
+    } else if let adoptedCluster {
+      throw NodeError(
+        code: .foreignDatabase,
+        message: "NodeConfiguration.adoptedCluster is \(adoptedCluster), but the state machine's "
+          + "database is empty; check its path, or remove the setting")
     }
     try finishBatch(at: index)
   }
@@ -130,7 +135,10 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     return hasher.value
   }
 
-  package func open(group: UID, incarnation: UID, snapshot: () throws -> OpenedSnapshot?)
+  package func open(
+    group: UID, incarnation: UID, epochID: (LogIndex) throws -> UInt64?,
+    snapshot: () throws -> OpenedSnapshot?
+  )
     throws -> LogIndex
   {
     (self.group, hasLog) = (group, true)
@@ -165,8 +173,15 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
             "contains entries through \(stored.index), but the recovered cluster has "
             + "only those through \(last)")
       }
-    } else {
-      // The node may have crashed between restoring a snapshot and rebinding the database.
+      // The recovered log may end with entries that other members have replaced.
+      let epoch = try epochID(stored.index) ?? snapshot()?.control.epochs.epochs.last?.id
+      guard
+        try stored.index < max(snapshot()?.index ?? 0, 1) || epoch == control.epochs.epochs.last?.id
+      else {
+        throw NodeError(foreignDatabase: "has another entry \(stored.index) than the recovered log")
+      }
+    } else if stored.index > 0 {
+      // The node may have crashed between restoring a state and rebinding the database.
       guard case (stored.index, _, var reader)? = try snapshot(),
         try reader.readGroup() == stored.group
       else {
