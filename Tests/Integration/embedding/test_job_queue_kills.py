@@ -6,6 +6,7 @@ The sleeps only randomize the moment of a fault and limit the load. No assertion
 import collections
 import contextlib
 import itertools
+import os
 import random
 import sqlite3
 import threading
@@ -264,17 +265,24 @@ def test_comparing_a_large_database_barely_delays_writes(examples, capsys):
     def memory(field):
         return [int(process_status(node.process.pid)[field].split()[0]) << 10 for node in nodes]
 
+    def write(key):
+        start = time.monotonic()
+        assert founder.ask(f"add {key} task").startswith("added job")
+        return time.monotonic() - start
+
+    # The copies of the database have left gigabytes of dirty pages, which would delay the syncs.
+    os.sync()
+    usual = max(write(f"control-{i}") for i in range(1500))
     for node in nodes:
         Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")  # Resets the peak.
     before, delays = memory("VmRSS"), []
     with ThreadPoolExecutor() as pool:
         comparison = pool.submit(nodes[1].ask, "/verify")
         while not comparison.done():
-            start = time.monotonic()
-            assert founder.ask(f"add {len(delays)} task").startswith("added job")
-            delays.append(time.monotonic() - start)
+            delays.append(write(len(delays)))
     growth = max(peak - size for peak, size in zip(memory("VmHWM"), before))
     with capsys.disabled():
         print(f"\n{len(delays)} writes, at most {max(delays) * 1000:.0f} ms; {growth >> 20} MiB more")
+        print(f"without a comparison, at most {usual * 1000:.0f} ms")
     assert comparison.result() == "differing [], unanswered []"
     assert max(delays) < 0.1 and growth < 64 << 20
