@@ -1,3 +1,6 @@
+import LogStorage
+import SimulatedIO
+import RaftNode
 import RaftLogTesting
 import Synchronization
 import Testing
@@ -358,6 +361,26 @@ extension TestCluster {
     try new.restart(1)
     try new.perform(3)
     #expect(storage.current.events == ["1 at 1", "migrate 2", "migrate 3", "3 at 3"])
+  }
+
+  @Test func recoveredClusterRejectsAPartlyMigratedDatabase() throws {
+    let (storage, recovered) = (Storage(), SimulatedDisk())
+    let old = try TestCluster(nodes: 1, node: Database<One>(storage: storage).node)
+    let new = old.withProgram(Database<Three>(storage: storage).node)
+    try old.perform(1)
+    old.kill(1)
+    _ = try QuorumRecovery(from: old[diskOf: 1]).createCluster(
+      1, at: old.address(of: 1), in: recovered, options: .small, seed: 9,
+      reporter: StorageReporter(nil))
+    storage.faults.withLock { $0[3] = .throwsBeforeCommit }
+    for _ in 1...2 {
+      try new.restart(1)
+      #expect(new.failure(of: 1).contains("the migration to version 3 failed"))
+    }
+    new.kill(1)
+    new[diskOf: 1] = recovered
+    try new.restart(1)
+    #expect(new.failure(of: 1).contains("has an unfinished upgrade"))
   }
 
   @Test func migrationMustSaveItsCheckpoint() throws {

@@ -159,6 +159,7 @@ package final class Applier: @unchecked Sendable {
     // A control entry finds the effects of exactly the entries before it, even in a database.
     if !controls.isEmpty { try state.finishBatch(at: entry.index - 1) }
     for control in controls { try apply(control, at: entry.index, to: state) }
+    state.control.isMigrating = false
     if let id = entry.noopContents?.epochID { state.control.epochs.begin(id, at: entry.index) }
     unsafe proposer?.succeed(unchecked: entry.index)
   }
@@ -183,6 +184,7 @@ package final class Applier: @unchecked Sendable {
     try state.requireSupport(for: version, of: "log")
     while state.control.version < version {
       state.control.version += 1
+      state.control.isMigrating = true
       do {
         try state.migrate(after: index - 1)
       } catch {

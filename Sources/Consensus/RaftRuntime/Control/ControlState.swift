@@ -13,6 +13,11 @@ package struct ControlState: Hashable, Sendable {
   var adoptedFingerprint: UInt64 = 0
   /// The epochs of the recent terms.
   var epochs = EpochHistory()
+  /// Whether the state includes migrations of the entry after its last one.
+  var isMigrating = false
+
+  /// The bit for `isMigrating` in the number of epochs.
+  private static let migratingBit: UInt8 = 0x80
 
   package init() {}
 
@@ -20,15 +25,16 @@ package struct ControlState: Hashable, Sendable {
     version = try reader.version()
     founderVersion = try reader.version()
     adoptedFingerprint = try reader.u64()
-    let count = Int(try reader.u8())
-    epochs = try EpochHistory(count: count, from: &reader)
+    let count = try reader.u8()
+    isMigrating = count & Self.migratingBit != 0
+    epochs = try EpochHistory(count: Int(count & ~Self.migratingBit), from: &reader)
   }
 
   func write(to writer: inout ByteWriter) {
     writer.version(version)
     writer.version(founderVersion)
     writer.u64(adoptedFingerprint)
-    writer.u8(UInt8(epochs.epochs.count))
+    writer.u8(UInt8(epochs.epochs.count) | (isMigrating ? Self.migratingBit : 0))
     epochs.write(to: &writer)
   }
 }

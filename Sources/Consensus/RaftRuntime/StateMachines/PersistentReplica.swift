@@ -173,6 +173,9 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
             "contains entries through \(stored.index), but the recovered cluster has "
             + "only those through \(last)")
       }
+      if control.isMigrating {
+        throw NodeError(foreignDatabase: "has an unfinished upgrade from before the recovery")
+      }
       // The recovered log may end with entries that other members have replaced.
       let epoch = try epochID(stored.index) ?? snapshot()?.control.epochs.epochs.last?.id
       guard
@@ -180,7 +183,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
       else {
         throw NodeError(foreignDatabase: "has another entry \(stored.index) than the recovered log")
       }
-    } else if stored.index > 0 {
+    } else if try stored.index > 0 || hasData() {
       // The node may have crashed between restoring a state and rebinding the database.
       guard case (stored.index, _, var reader)? = try snapshot(),
         try reader.readGroup() == stored.group

@@ -88,7 +88,7 @@ package struct AutoClaim: Hashable, Sendable {
   /// The number of pending records to examine for each one that may be claimed.
   fileprivate static let attemptsFactor = 10
   /// Finding scattered pending records decodes the records between them. After this many in one
-  /// entry, a scan returns its cursor early.
+  /// entry, a scan returns its cursor early. Replicas must agree on this, so a change needs a version.
   fileprivate static let scannedRecordsMax = 1 << 16
 
   init(_ arguments: inout Arguments) throws(CommandError) {
