@@ -132,7 +132,7 @@ extension StorageError: CustomStringConvertible {
       if isInvalidLockFile {
         "; not a regular file: move it so that the log can create its lock file"
       } else if wasDeletedByWriter {
-        "; a concurrent trim or truncation has deleted it"
+        "; a concurrent trim, truncation or rewrite has deleted it, so read again"
       } else if errno == .tooManyOpenFiles {
         "; raise the open file limit (ulimit -n)"
       } else {

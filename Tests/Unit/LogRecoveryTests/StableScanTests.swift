@@ -67,6 +67,17 @@ import Testing
     #expect(error?.code == (isTrimmed ? .trimmed : .lost))
   }
 
+  @Test func damageBetweenTwoScansIsReported() throws {
+    let (log, _) = try makeTwoSegmentLog()
+    try log.disk.remove(VoteFile.names[0])
+    let scan = try StableScan(
+      InterceptingDisk(log.disk, lockStates: [true]),
+      pause: {
+        try? log.disk.write(Bytes("noise"), to: log.segment.name, at: log.segment.frames[0].offset)
+      })
+    #expect(scan.findings.map(\.verdict).contains(.corruptBatch))
+  }
+
   @Test func outdatedManifestsAreReportedWhileWriterMakesEdits() throws {
     var (log, _) = try makeTwoSegmentLog()
     func loseEdit() {

@@ -64,7 +64,7 @@ final class RetainingDirectory: StorageDirectory {
         $0.purpose == .repacked && $0.end?.index ?? 0 >= segment.firstIndex
       }
       if wasRepacked, let file { return file }
-      error.wasDeletedByWriter = !wasRepacked
+      error.wasDeletedByWriter = true
       throw error
     }
   }

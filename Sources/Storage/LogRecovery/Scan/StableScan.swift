@@ -5,8 +5,8 @@ public import LogIO
 ///
 /// A race with a writer can look like damage, so the directory may be scanned several times.
 /// Without a writer, one scan suffices if the manifests and vote files did not change during it.
-/// With a writer, a finding must appear in repeated scans, and manifest or vote updates that have
-/// reached only one copy are ignored.
+/// With a writer, a finding must appear in repeated scans or be proven by the watermark. Manifest or
+/// vote updates that have reached only one copy are ignored.
 public struct StableScan: Sendable {
   /// The diagnosis from the last scan, including unconfirmed findings.
   package let diagnosis: Diagnosis
@@ -43,9 +43,9 @@ public struct StableScan: Sendable {
   ) throws {
     let retaining = RetainingDirectory(directory)
     let directory: any StorageDirectory = retaining
-    // The findings that appeared in every scan that started while a writer held the lock. The value
-    // is nil until the first such scan.
-    var confirmed: Set<FindingKey>?
+    // The findings of every scan since the first under a writer, or since the last that no manifest or
+    // vote update has disturbed.
+    var suspects: Set<FindingKey>?
     for attempt in 1... {
       let wasLive = try directory.isLocked()
       let diagnosis = Diagnosis(
@@ -62,21 +62,25 @@ public struct StableScan: Sendable {
         self.init(diagnosis, diagnosis.findings, isLive: false, retaining)
         return
       }
-      let hadLiveScan = confirmed != nil
-      if wasLive {
-        let seen = Set(Self.unexplainedFindings(diagnosis).map(FindingKey.init))
-        confirmed = confirmed?.intersection(seen) ?? seen
+      let findings = Self.unexplainedFindings(diagnosis)
+      func isConfirmed(_ finding: Finding) -> Bool {
+        suspects?.contains(FindingKey(finding)) == true
+          || Self.isProven(finding, diagnosis.evidence)
       }
-      let isStable = isUnchanged && isLive && (hadLiveScan || confirmed?.isEmpty == true)
-      guard isStable || attempt == Self.attemptsMax else {
+      let repeated = findings.filter(isConfirmed)
+      let isSettled = findings.allSatisfy {
+        isConfirmed($0) || suspects != nil && !$0.verdict.preventsOpen
+      }
+      guard isUnchanged && isSettled || attempt == Self.attemptsMax else {
+        if wasLive {
+          suspects = Set(
+            (suspects == nil || isUnchanged ? findings : repeated).map(FindingKey.init))
+        }
         pause()
         continue
       }
-      // If no scan started while a writer held the lock, use the last scan's findings.
-      let confirmedFindings = confirmed.map { seen in
-        Self.unexplainedFindings(diagnosis).filter { seen.contains(FindingKey($0)) }
-      }
-      self.init(diagnosis, confirmedFindings ?? diagnosis.findings, isLive: isLive, retaining)
+      // Without an earlier scan under a writer, nothing can be dismissed.
+      self.init(diagnosis, suspects == nil ? findings : repeated, isLive: isLive, retaining)
       return
     }
     preconditionFailure("unreachable: the last scan attempt always returns")
@@ -133,6 +137,17 @@ public struct StableScan: Sendable {
       default: true
       }
     }
+  }
+
+  /// Returns whether a file lacks what the watermark covers. That was read first, so this is no race.
+  private static func isProven(_ finding: Finding, _ evidence: DirectoryEvidence) -> Bool {
+    if ManifestHeader.names.contains(finding.file) {
+      return evidence.watermark.record?.manifestEdit ?? 0 > evidence.manifest?.lastEditNumber ?? 0
+    }
+    guard let active = evidence.segments.last, active.record.fileName == finding.file,
+      let scan = active.scan
+    else { return false }
+    return evidence.watermark.durableOrdinal(of: active.record.uid) > scan.end.ordinal
   }
 
   private static func isEditInProgress(_ evidence: DirectoryEvidence) -> Bool {

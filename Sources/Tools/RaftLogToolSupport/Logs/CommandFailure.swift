@@ -29,7 +29,7 @@ extension StorageError {
     case .permissionDenied, .notPermitted: "run the command as the user that owns the log"
     case .noSpace, .diskQuotaExceeded: "free some disk space and retry"
     case .ioError: "the device may be failing; copy the disk first, and check the kernel log"
-    case _ where wasDeletedByWriter: "run the command again"
+    case _ where wasDeletedByWriter: "this is not a sign of damage"
     default: "check the path and the file system, then retry"
     }
   }
