@@ -22,6 +22,8 @@ final class ArchiveLane: @unchecked Sendable {
     let firstIndex: LogIndex
     let committed: LogIndex
     let snapshot: SnapshotName?
+    /// The index at which the replicas last agreed, or 0. An earlier base may be of one that differed.
+    let agreedIndex: LogIndex
   }
 
   enum Failure: Error {
@@ -97,7 +99,8 @@ final class ArchiveLane: @unchecked Sendable {
     guard let name = log.snapshot, name.index <= log.committed,
       let base = catalog.base(for: last), name.index > base.last.index,
       let content = try? open(name, in: directory),
-      isDue(snapshotBytes: content.fileBytes, after: base, time: time),
+      base.last.index < log.agreedIndex
+        || isDue(snapshotBytes: content.fileBytes, after: base, time: time),
       let retained = uploads(
         after: content.header.boundary.index, through: min(name.index, last), of: log)
     else { return entries }
