@@ -78,6 +78,24 @@ import Testing
     #expect(scan.findings.map(\.verdict).contains(.corruptBatch))
   }
 
+  @Test(arguments: 1...4, [false, true])
+  func lossIsReportedAlthoughEveryScanIsDisturbed(afterScan: Int, isActive: Bool) throws {
+    var (log, first) = try makeTwoSegmentLog()
+    try log.disk.remove(VoteFile.names[0])
+    let disk = InterceptingDisk(log.disk, lockStates: [true])
+    disk.onOpen = { name in
+      if name == VoteFile.names[1] { try? log.appendEdit([.logStart(1, previousTerm: 0)]) }
+    }
+    var scans = 0
+    let scan = try StableScan(
+      disk,
+      pause: {
+        scans += 1
+        if scans == afterScan { try? log.disk.remove(isActive ? log.segment.name : first.name) }
+      })
+    #expect(scans == 4 && scan.severity == .lost)
+  }
+
   @Test func outdatedManifestsAreReportedWhileWriterMakesEdits() throws {
     var (log, _) = try makeTwoSegmentLog()
     func loseEdit() {

@@ -69,7 +69,7 @@ final class RetainingDirectory: StorageDirectory {
     }
   }
 
-  private func currentSegments() -> [SegmentRecord]? {
+  func currentSegments() -> [SegmentRecord]? {
     let copies = ManifestHeader.names.compactMap { try? ManifestCopy.read($0, in: base).scan }
     return copies.max { $0.lastEditNumber < $1.lastEditNumber }?.state.segments
   }

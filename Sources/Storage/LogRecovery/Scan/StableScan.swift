@@ -5,7 +5,7 @@ public import LogIO
 ///
 /// A race with a writer can look like damage, so the directory may be scanned several times.
 /// Without a writer, one scan suffices if the manifests and vote files did not change during it.
-/// With a writer, a finding must appear in repeated scans or be proven by the watermark. Manifest or
+/// With a writer, a finding that it can have caused must appear in two scans in a row. Manifest or
 /// vote updates that have reached only one copy are ignored.
 public struct StableScan: Sendable {
   /// The diagnosis from the last scan, including unconfirmed findings.
@@ -36,15 +36,14 @@ public struct StableScan: Sendable {
   ///   - pause: Called between scans to let a writer make progress. Does nothing by default.
   /// - Throws: `StorageError` if an I/O error prevents the scan. Errors confined to one file are
   ///   normally reported as findings. `LogError` with `notALogDirectory` if a restore or quorum
-  ///   recovery into the directory did not finish.
+  ///   recovery into the directory did not finish, or with `trimmed` if the writer outruns every scan.
   public init(
     _ directory: any StorageDirectory, depth: ScanDepth = .recovery,
     progress: ProgressHandler? = nil, pause: () -> Void = {}
   ) throws {
     let retaining = RetainingDirectory(directory)
     let directory: any StorageDirectory = retaining
-    // The findings of every scan since the first under a writer, or since the last that no manifest or
-    // vote update has disturbed.
+    // The findings of the previous scan that started under a writer.
     var suspects: Set<FindingKey>?
     for attempt in 1... {
       let wasLive = try directory.isLocked()
@@ -63,24 +62,30 @@ public struct StableScan: Sendable {
         return
       }
       let findings = Self.unexplainedFindings(diagnosis)
-      func isConfirmed(_ finding: Finding) -> Bool {
+      func isRepeated(_ finding: Finding) -> Bool {
         suspects?.contains(FindingKey(finding)) == true
-          || Self.isProven(finding, diagnosis.evidence)
       }
-      let repeated = findings.filter(isConfirmed)
       let isSettled = findings.allSatisfy {
-        isConfirmed($0) || suspects != nil && !$0.verdict.preventsOpen
+        isRepeated($0) || suspects != nil && !$0.verdict.preventsOpen
       }
       guard isUnchanged && isSettled || attempt == Self.attemptsMax else {
-        if wasLive {
-          suspects = Set(
-            (suspects == nil || isUnchanged ? findings : repeated).map(FindingKey.init))
-        }
+        if wasLive { suspects = Set(findings.map(FindingKey.init)) }
         pause()
         continue
       }
+      let listed = retaining.currentSegments().map { Set($0.map(\.uid)) }
+      if let active = diagnosis.evidence.segments.last, active.fileBytes == nil,
+        listed?.contains(active.record.uid) == false
+      {
+        throw LogError(
+          .trimmed, "\(directory.path): the writer deletes segments too fast for a scan; read again"
+        )
+      }
       // Without an earlier scan under a writer, nothing can be dismissed.
-      self.init(diagnosis, suspects == nil ? findings : repeated, isLive: isLive, retaining)
+      let confirmed = findings.filter {
+        suspects == nil || isRepeated($0) || !Self.canBeRace($0, diagnosis.evidence, listed: listed)
+      }
+      self.init(diagnosis, confirmed, isLive: isLive, retaining)
       return
     }
     preconditionFailure("unreachable: the last scan attempt always returns")
@@ -139,15 +144,27 @@ public struct StableScan: Sendable {
     }
   }
 
-  /// Returns whether a file lacks what the watermark covers. That was read first, so this is no race.
-  private static func isProven(_ finding: Finding, _ evidence: DirectoryEvidence) -> Bool {
+  /// Returns whether a finding is about bytes that a writer may have changed during the scan.
+  ///
+  /// A writer only appends beyond the watermark, which was read first, and deletes the segments that
+  /// are no longer `listed` in the manifest.
+  private static func canBeRace(
+    _ finding: Finding, _ evidence: DirectoryEvidence, listed: Set<UID>?
+  )
+    -> Bool
+  {
     if ManifestHeader.names.contains(finding.file) {
-      return evidence.watermark.record?.manifestEdit ?? 0 > evidence.manifest?.lastEditNumber ?? 0
+      return evidence.watermark.record?.manifestEdit ?? 0 <= evidence.manifest?.lastEditNumber ?? 0
     }
-    guard let active = evidence.segments.last, active.record.fileName == finding.file,
-      let scan = active.scan
-    else { return false }
-    return evidence.watermark.durableOrdinal(of: active.record.uid) > scan.end.ordinal
+    guard let segment = evidence.segments.last(where: { $0.record.fileName == finding.file }) else {
+      return true
+    }
+    guard let scan = segment.scan, segment.isActive, case .segmentBreak = finding.evidence else {
+      let isGone = segment.fileBytes == nil || segment.header == .otherSegment
+      return !finding.verdict.preventsOpen
+        || isGone && listed?.contains(segment.record.uid) == false
+    }
+    return evidence.watermark.durableOrdinal(of: segment.record.uid) <= scan.end.ordinal
   }
 
   private static func isEditInProgress(_ evidence: DirectoryEvidence) -> Bool {
