@@ -1,4 +1,3 @@
-import Synchronization
 import LogArchive
 import LogFormat
 import Raft
@@ -50,33 +49,6 @@ import Testing
 
   private var restorePoints: [ClosedRange<LogIndex>] {
     get throws { try Archive(store: store).catalog().restorePoints }
-  }
-
-  @Test func archiveGetsANewBaseOnceADifferenceHasEnded() async throws {
-    struct Faulty: StateMachine, Codable {
-      static let calls = Atomic(0)
-      var value = 0
-      var ballast = String(describing: Array(1...3000))
-
-      func digest() -> StateDigest { { [value] in try $0.combine(value) } }
-
-      mutating func apply(_ diverges: Bool, context: CommandContext) {
-        value = diverges ? Self.calls.add(1, ordering: .relaxed).newValue : 0
-      }
-    }
-    let cluster = try TestCluster(nodes: 3) { [store] in
-      var configuration = $0
-      configuration.archive = ArchiveOptions(store: store)
-      configuration.archive?.interval = .milliseconds(200)
-      return ReplicatedStateMachine(Faulty(), codec: .json, configuration: configuration)
-    }
-    for diverges in [true, false] {
-      try cluster.perform(diverges)
-      let result = try await cluster.run { try await cluster[1].verifyReplicas() }
-      cluster.advance(by: .seconds(1))
-      let base = try await Archive(store: store).catalog().base(for: result.index)
-      #expect((base?.last.index == result.index) == !diverges)
-    }
   }
 
   @Test func newLeaderClosesTheBacklogOfAnOutageAndAllNodesThenCompact() async throws {

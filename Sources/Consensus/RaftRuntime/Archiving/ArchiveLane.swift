@@ -22,8 +22,6 @@ final class ArchiveLane: @unchecked Sendable {
     let firstIndex: LogIndex
     let committed: LogIndex
     let snapshot: SnapshotName?
-    /// The index at which the replicas last agreed, or 0. An earlier base may be of one that differed.
-    let agreedIndex: LogIndex
   }
 
   enum Failure: Error {
@@ -99,8 +97,7 @@ final class ArchiveLane: @unchecked Sendable {
     guard let name = log.snapshot, name.index <= log.committed,
       let base = catalog.base(for: last), name.index > base.last.index,
       let content = try? open(name, in: directory),
-      base.last.index < log.agreedIndex
-        || isDue(snapshotBytes: content.fileBytes, after: base, time: time),
+      isDue(snapshotBytes: content.fileBytes, after: base, time: time),
       let retained = uploads(
         after: content.header.boundary.index, through: min(name.index, last), of: log)
     else { return entries }

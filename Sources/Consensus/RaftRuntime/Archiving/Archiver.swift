@@ -37,8 +37,6 @@ final class Archiver: @unchecked Sendable {
 
   private var status = ArchiveStatus()
   /// Whether a round or a listing is in progress.
-  /// The node's snapshot at the start of the latest round.
-  private var snapshot: SnapshotName?
   private var isBusy = false
   /// The start of the latest round or listing, and `Node.appendedBytes` at that time.
   private var latest: (time: Duration, appendedBytes: Int)?
@@ -112,8 +110,7 @@ final class Archiver: @unchecked Sendable {
     } else {
       let mustList = listing.map { $0.term != member.node.term || $0.expiry <= host.now } ?? true
       let isFull = member.node.appendedBytes - (latest?.appendedBytes ?? 0) >= Archive.objectBytes
-      let hasNews = status.lagEntries > 0 || snapshot != member.node.snapshotName
-      guard mustList || hasNews && (isFull || hasWaited(member)) else { return }
+      guard mustList || status.lagEntries > 0 && (isFull || hasWaited(member)) else { return }
       beginRound(member, lists: mustList)
     }
   }
@@ -152,11 +149,9 @@ final class Archiver: @unchecked Sendable {
   private func beginRound(_ member: OpenMember, lists: Bool) {
     let round = Round(
       term: member.node.term, start: host.now, committed: member.applyScheduler.target)
-    let verdict = member.comparisons.verdict
-    snapshot = member.node.snapshotName
     let log = ArchiveLane.LogView(
       firstIndex: member.node.firstIndex, committed: round.committed,
-      snapshot: snapshot, agreedIndex: verdict.differing.isEmpty ? verdict.index : 0)
+      snapshot: member.node.snapshotName)
     (isBusy, latest, expected) = (true, (round.start, member.node.appendedBytes), nil)
     run { [lane, directory] time in
       if !lists { try lane.checkNewestObject() }

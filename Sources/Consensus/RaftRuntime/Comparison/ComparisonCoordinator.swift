@@ -156,10 +156,6 @@ final class ComparisonCoordinator: @unchecked Sendable {
   /// Records and reports the verdict of any coordinator, unless a later one has arrived first.
   func recordVerdict(at index: LogIndex, differing: [NodeID]) {
     guard index > verdict.index else { return }
-    // A backup needs a newer snapshot than any that a differing replica has contributed.
-    if differing.isEmpty, !verdict.differing.isEmpty {
-      context.stage.member?.snapshots.takeSnapshot(Reply { _ in })
-    }
     verdict = (index, differing)
     if !differing.isEmpty { hasFoundDifference = true }
     reporter.replicasCompared(at: index, differing: differing)
