@@ -44,9 +44,9 @@ public enum Event: Sendable {
   /// Requests log compaction through this index, but not past the latest snapshot. The index may be
   /// past the snapshot's boundary, so the caller must know that the entries are not retained.
   case compact(through: LogIndex)
-  /// A committed, unapplied entry is unreadable and cannot be repaired because the peers have
+  /// A committed, unapplied entry is unreadable and cannot be repaired because these peers have
   /// compacted it.
-  case entryLost(LogIndex)
+  case entryLost(LogIndex, compactedBy: Set<NodeID> = [])
   /// Entries in `RecoveredState.unknownConfigurations` have become readable.
   indirect case entriesRepaired(LogSlice)
   /// The leader cannot read the entry at this index, and the members with these incarnations do not

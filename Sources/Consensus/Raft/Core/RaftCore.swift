@@ -136,7 +136,7 @@ public struct RaftCore: ~Copyable {
       if !isHalted { server.recordSnapshot(info, compactThrough: index) }
     case .compact(let index):
       if !isHalted, !server.isInstallingSnapshot { server.compact(through: index) }
-    case .entryLost(let index): handleLostEntry(index)
+    case .entryLost(let index, let peers): handleLostEntry(index, compactedBy: peers)
     case .entriesRepaired(let entries): server.didRepair(entries)
     case .entryAbsent(let index, let members): discardIfUncommitted(index, absentFrom: members)
     case .initialConfigurationRestored(let configuration):

@@ -131,10 +131,10 @@ extension Leader {
 
   /// Returns the best voter to take over leadership, which is the peer with the highest match index
   /// among the voters heard from within the last election timeout. Returns `nil` if there is none.
-  func successor(_ server: borrowing ServerState) -> NodeID? {
+  func successor(_ server: borrowing ServerState, among ids: Set<NodeID>? = nil) -> NodeID? {
     let current = configuration.configuration
     return peers.filter { current.isVoter($0.id) && isResponsive($0, server) }
-      .max { $0.match < $1.match }?.id
+      .filter { ids?.contains($0.id) ?? true }.max { $0.match < $1.match }?.id
   }
 }
 

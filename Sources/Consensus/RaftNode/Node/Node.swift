@@ -263,8 +263,8 @@ package struct Node: ~Copyable {
     case .compact(let last):
       compact(on: .corruption(through: last))
       repairer.postponeRepair(&state)
-    case .loseEntry(let index, let haltReason):
-      step(.entryLost(index))
+    case .loseEntry(let index, let peers, let haltReason):
+      step(.entryLost(index, compactedBy: peers))
       if let haltReason, core.roleKind == .leader { step(.stop(haltReason)) }
       repairer.postponeRepair(&state)
     }

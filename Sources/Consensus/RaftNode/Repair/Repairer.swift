@@ -26,7 +26,7 @@ struct Repairer: ~Copyable {
     case compact(through: LogIndex)
     /// Tell the core that the entry is lost, then call `postponeRepair`. If there is a halt reason,
     /// a leader that cannot step down halts.
-    case loseEntry(LogIndex, HaltReason?)
+    case loseEntry(LogIndex, compactedBy: Set<NodeID>, HaltReason?)
   }
 
   /// The approximate size limit for the entries in one read or reply, in bytes.
@@ -381,16 +381,18 @@ struct Repairer: ~Copyable {
     for index: LogIndex, _ fetch: RepairFetch, _ core: borrowing RaftCore
   ) -> Request? {
     guard index <= core.commitIndex else { return nil }
+    let sources = Set(fetch.compactedIndexByPeer.filter { $0.value >= index }.keys)
     guard core.roleKind == .leader else {
-      let compacted = core.leaderHint.flatMap { fetch.compactedIndexByPeer[$0] } ?? 0
-      return compacted >= index ? .loseEntry(index, nil) : nil
+      guard let leader = core.leaderHint, sources.contains(leader) else { return nil }
+      return .loseEntry(index, compactedBy: sources, nil)
     }
     // If no other voter can take over, halt once all peers have replied that they compacted the
     // entry. Until then, a retry may still obtain the entry.
     let reason = HaltReason.corrupt(
       "entry \(index) is corrupt and has not been applied, and no other voter is available to "
         + "become leader and send a snapshot")
-    return .loseEntry(index, fetch.compactedIndexByPeer.count == peers(core).count ? reason : nil)
+    let isFinal = fetch.compactedIndexByPeer.count == peers(core).count
+    return .loseEntry(index, compactedBy: sources, isFinal ? reason : nil)
   }
 
   mutating func receive(

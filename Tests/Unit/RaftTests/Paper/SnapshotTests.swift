@@ -116,7 +116,7 @@ import Testing
 
   /// A leader that has lost a committed entry needs a snapshot. It steps down, because only a
   /// follower can receive a snapshot.
-  @Test func leaderThatLostCommittedEntryStepsDown() throws {
+  @Test(arguments: [1, 3]) func leaderThatLostCommittedEntryStepsDown(for peer: NodeID) throws {
     let cluster = try makeClusterWithUnappliedEntries()
     cluster.step(1, .transferLeadership(RequestID(rawValue: 99), to: 2))
     for _ in 1...10 where cluster.leader != 2 {
@@ -124,11 +124,13 @@ import Testing
       for id in 1...3 as ClosedRange<NodeID> { cluster.completeWrites(id) }
     }
     try #require(cluster.leader == 2 && cluster[2].applied == 1)
-    cluster.step(2, .entryLost(5))
+    for id in [2, 1, 3] as [NodeID] { cluster.completeWrites(id) }
+    cluster.advanceTime(.milliseconds(20))
+    cluster.step(2, .entryLost(5, compactedBy: [peer]))
     #expect(cluster[2].role == .follower)
     cluster.autoCompletes = true
     cluster.advanceTime(.seconds(2))
-    #expect(cluster.leader != nil && cluster.leader != 2 && cluster.violation == nil)
+    #expect(cluster.leader == peer && cluster.violation == nil)
   }
 
   /// Transfers the complete snapshot to node 3, then fails the installation.

@@ -22,7 +22,7 @@ extension Event {
     case .transferLeadership(_, let target): "transfer leadership to \(target)"
     case .snapshotTaken(let info, _): "snapshot taken at \(info.position)"
     case .compact(let index): "compact through \(index)"
-    case .entryLost(let index): "entry \(index) lost"
+    case .entryLost(let index, _): "entry \(index) lost"
     case .entriesRepaired(let entries): "repaired \(entries.transcriptText)"
     case .entryAbsent(let index, let members): "entry \(index) absent from \(members.count) members"
     case .initialConfigurationRestored: "initial configuration restored"
