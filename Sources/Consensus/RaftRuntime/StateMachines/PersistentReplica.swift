@@ -174,7 +174,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
             + "only those through \(last)")
       }
       if control.isMigrating {
-        throw NodeError(foreignDatabase: "has an unfinished upgrade from before the recovery")
+        throw NodeError(
+          foreignDatabase: "has an unfinished upgrade from before the recovery", isOwn: true)
       }
       // The recovered log may end with entries that other members have replaced.
       let epoch = try epochID(stored.index) ?? snapshot()?.control.epochs.epochs.last?.id
@@ -403,10 +404,11 @@ extension NodeError {
         + "\"\(group)\", \(Self.adoptionProcedure)")
   }
 
-  fileprivate init(foreignDatabase problem: String) {
+  fileprivate init(foreignDatabase problem: String, isOwn: Bool = false) {
     self.init(
       code: .foreignDatabase,
-      message: "the state machine's database \(problem); use this node's own database, or an empty "
-        + "one, which the node fills from its snapshot and log")
+      message: "the state machine's database \(problem); use "
+        + (isOwn ? "" : "this node's own database, or ")
+        + "an empty one, which the node fills from its snapshot and log")
   }
 }
