@@ -184,11 +184,12 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   /// either limit, whether or not they have been read.
   ///
   /// - Parameters:
-  ///   - bytes: The amount of log to keep, measured on the leader's disk, or `nil` for no limit.
+  ///   - bytes: The amount of log to keep, as payloads plus 24 bytes each, or `nil` for no limit.
   ///     The leader trims whole segments, so it keeps up to two segments more; see
   ///     `EngineOptions.segmentBytes`.
   ///   - age: How long to keep an entry after its `LogEntry.time`, or `nil` for no limit. An entry
-  ///     may be kept about 2% longer.
+  ///     may be kept about 2% longer. One whose time is in the future is kept, with those after it,
+  ///     until a leader has held it for one to two times `age` without a restart.
   /// - Throws: The errors of `append`, or `invalidRequest` if a limit is not positive.
   public func setRetention(bytes: Int? = nil, age: Duration? = nil) async throws(ReplicatedLogError)
   {

@@ -143,7 +143,8 @@ import Testing
   }
 
   /// The entries from the future fill several segments, which they share with correct ones.
-  @Test(arguments: [1, 400]) func entriesFromTheFutureExpireWithTheNext(count: Int) async throws {
+  @Test(arguments: [1, 400]) func entriesFromTheFutureExpireAfterOnePeriod(count: Int) async throws
+  {
     let cluster = try TestCluster(nodes: 1) {
       var configuration = $0
       configuration.options.engine.segmentBytes = 64 << 10
@@ -163,6 +164,21 @@ import Testing
       try await log.append(4)
       try await cluster.sleep(for: .seconds(6))
       #expect(try await log.entries().values() == [4])
+    }
+  }
+
+  @Test func clockThatIsCorrectedInTwoStepsTrimsNoEarlierEntry() async throws {
+    let cluster = try TestCluster(nodes: 1) {
+      ReplicatedLog(codec: .json(Int.self), configuration: $0)
+    }
+    try await cluster.run {
+      try await cluster[1].setRetention(age: .seconds(600))
+      for (value, error) in [0, -Self.month, -3_600_000, 0].enumerated() {
+        cluster.host(of: 1).setWallClockError(milliseconds: error)
+        try await cluster.sleep(for: .seconds(12))
+        try await cluster[1].append(value)
+      }
+      #expect(try await cluster[1].entries().values() == [0, 1, 2, 3])
     }
   }
 

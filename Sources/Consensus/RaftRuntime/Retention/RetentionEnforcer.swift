@@ -17,6 +17,9 @@ final class RetentionEnforcer: @unchecked Sendable {
   private var awaitedIndex: LogIndex = 0
   /// The monotonic time of the next search for old entries.
   private var nextSearch = Duration.zero
+  /// The index after the entries that had been applied by a monotonic time. This shows their age even
+  /// if their own times are in the future, as they are after the correction of a clock.
+  private var mark: (index: LogIndex, time: Duration)?
   private let host: any NodeHost
   private let directory: any StorageDirectory
   private let proposals: ProposalPipeline
@@ -60,13 +63,21 @@ final class RetentionEnforcer: @unchecked Sendable {
     // Each search reads from the disk, and under load each one ends in a trim.
     nextSearch = host.now + min(age / 64, .seconds(60))
     let (seek, now) = (member.node.timeSeek, member.node.clock.time(at: host.now))
+    let start = firstIndex(notKnownToExceed: age)
     host.execute(on: .reader) { [self] in
-      // An entry from the future has a wrong time. It expires with the next entry.
-      let index = seek.startIndex(for: now - age, passingOverTimesAfter: now, in: directory)
+      let index = seek.startIndex(for: now - age, from: start, in: directory)
       host.execute { [self] in
         propose(state.dueTrim(firstRecent: index, segments: segments), in: term)
       }
     }
+  }
+
+  private func firstIndex(notKnownToExceed age: Duration) -> LogIndex {
+    guard let mark, mark.index > state.startIndex else {
+      mark = (state.lastIndex + 1, host.now)
+      return state.startIndex
+    }
+    return host.now - mark.time > age ? mark.index : state.startIndex
   }
 
   private func propose(_ trim: RetentionCommand?, in term: Term) {

@@ -35,17 +35,16 @@ package struct TimeSeek: Sendable {
   ///
   /// - Parameters:
   ///   - time: The time to find.
-  ///   - limit: A batch after this time counts as earlier than `time` if a following batch is.
+  ///   - index: The entries before this index count as earlier.
   ///   - directory: The directory of the segments.
   package func startIndex(
-    for time: LogTime, passingOverTimesAfter limit: LogTime = .max,
-    in directory: any StorageDirectory
+    for time: LogTime, from index: LogIndex = 0, in directory: any StorageDirectory
   ) -> LogIndex {
-    var start = firstIndex
+    var start = max(firstIndex, index)
     for segment in segments where segment.lastIndex >= start {
       if segment.statistics.latestTime < time {
         start = segment.lastIndex + 1
-      } else if (try? skipBatches(of: segment, time, limit, &start, directory)) != true {
+      } else if (try? skipBatches(of: segment, time, &start, directory)) != true {
         break
       }
     }
@@ -56,7 +55,7 @@ package struct TimeSeek: Sendable {
   ///
   /// - Returns: Whether the search continues in the next segment.
   private func skipBatches(
-    of segment: Segment, _ time: LogTime, _ limit: LogTime, _ start: inout LogIndex,
+    of segment: Segment, _ time: LogTime, _ start: inout LogIndex,
     _ directory: any StorageDirectory
   ) throws -> Bool {
     let header = segment.record.header(group: group)
@@ -68,21 +67,17 @@ package struct TimeSeek: Sendable {
     var batches = all[all.partitioningIndex { [next] in $0.lastIndex >= next }...]
     // A truncation that ended the segment is not in its batch index.
     batches = batches[..<batches.partitioningIndex { $0.firstIndex > segment.lastIndex }]
-    var isRestAfterLimit = false
     var reached: BatchLocation?
     while let first = batches.first {
       let isOrdered = segment.statistics.isOrdered
       let probe = isOrdered ? batches.startIndex + batches.count / 2 : batches.startIndex
       // The entries in a gap are unreadable. Only a later batch can show that they are earlier.
       guard isOrdered || first.firstIndex <= next else { return false }
-      let last = try reader.batchHeader(at: batches[probe]).lastTime
-      if last < time || (last > limit && !isOrdered) {
+      if try reader.batchHeader(at: batches[probe]).lastTime < time {
         next = min(batches[probe].lastIndex, segment.lastIndex) + 1
-        batches = batches[(probe + 1)...]
-        if last < time { start = next }
+        (batches, start) = (batches[(probe + 1)...], next)
       } else {
-        reached = batches[probe]
-        (batches, isRestAfterLimit) = (batches[..<probe], last > limit)
+        (reached, batches) = (batches[probe], batches[..<probe])
       }
     }
     // A repacked batch can span days.
@@ -92,8 +87,7 @@ package struct TimeSeek: Sendable {
       if let last = entries.last(where: { $0.time < time }) {
         (start, next) = (last.index + 1, last.index + 1)
       }
-      if entries.contains(where: { $0.time >= time && $0.time <= limit }) { return false }
     }
-    return isRestAfterLimit || next > segment.lastIndex
+    return next > segment.lastIndex
   }
 }
