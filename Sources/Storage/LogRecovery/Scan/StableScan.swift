@@ -63,13 +63,13 @@ public struct StableScan: Sendable {
       }
       let findings = Self.unexplainedFindings(diagnosis)
       func isRepeated(_ finding: Finding) -> Bool {
-        suspects?.contains(FindingKey(finding)) == true
+        suspects?.contains(FindingKey(finding, diagnosis.evidence)) == true
       }
       let isSettled = findings.allSatisfy {
         isRepeated($0) || suspects != nil && !$0.verdict.preventsOpen
       }
       guard isUnchanged && isSettled || attempt == Self.attemptsMax else {
-        if wasLive { suspects = Set(findings.map(FindingKey.init)) }
+        if wasLive { suspects = Set(findings.map { FindingKey($0, diagnosis.evidence) }) }
         pause()
         continue
       }
@@ -188,8 +188,13 @@ private struct FindingKey: Hashable {
   let preventsOpen: Bool
   let file: String
   let offset: Int?
+  /// The first edit of a manifest, whose name and offsets recur after each rewrite.
+  let generation: UInt64?
 
-  init(_ finding: Finding) {
+  init(_ finding: Finding, _ evidence: DirectoryEvidence) {
+    generation =
+      zip(ManifestHeader.names, evidence.manifests).first { $0.0 == finding.file }?.1.scan?.edits
+      .first?.number
     (preventsOpen, file, offset) = (finding.verdict.preventsOpen, finding.file, finding.offset)
   }
 }
