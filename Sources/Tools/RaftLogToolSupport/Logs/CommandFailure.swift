@@ -15,7 +15,9 @@ package struct CommandFailure: Error {
   }
 
   package init(_ error: StorageError) {
-    self.init(error.isNotFound ? .noLog : .ioError, "\(error); \(error.advice)")
+    self.init(
+      error.isNotFound && !error.wasDeletedByWriter ? .noLog : .ioError, "\(error); \(error.advice)"
+    )
   }
 }
 
