@@ -46,7 +46,7 @@ public enum Event: Sendable {
   case compact(through: LogIndex)
   /// A committed, unapplied entry is unreadable and cannot be repaired because these peers have
   /// compacted it.
-  case entryLost(LogIndex, compactedBy: Set<NodeID> = [])
+  case entryLost(LogIndex, compactedBy: Set<NodeID>? = nil)
   /// Entries in `RecoveredState.unknownConfigurations` have become readable.
   indirect case entriesRepaired(LogSlice)
   /// The leader cannot read the entry at this index, and the members with these incarnations do not

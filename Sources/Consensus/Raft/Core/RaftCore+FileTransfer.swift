@@ -88,13 +88,13 @@ extension RaftCore {
   /// Handles the loss of a committed, unapplied entry that the peers have compacted.
   ///
   /// Only a snapshot from the leader can replace the entry. A leader cannot receive snapshots, so
-  /// it steps down if another voter can take over. It prefers one that has a snapshot, because two
+  /// it steps down if another voter can take over. That voter needs a snapshot, because two
   /// nodes that have both lost the entry would take turns forever.
-  mutating func handleLostEntry(_ index: LogIndex, compactedBy peers: Set<NodeID>) {
+  mutating func handleLostEntry(_ index: LogIndex, compactedBy peers: Set<NodeID>?) {
     guard index > server.log.applied, index <= server.log.commit else { return }
     server.recordLostEntry(index, leader: role.leader)
     withLeader { leader, server in
-      (leader.successor(server, among: peers) ?? leader.successor(server)).map {
+      leader.successor(server, among: peers).map {
         .entryLost(successor: $0)
       }
     }

@@ -340,16 +340,19 @@ struct Repairer: ~Copyable {
   private mutating func handleUnavailableEntries(
     _ range: ClosedRange<LogIndex>, _ fetch: RepairFetch, _ node: inout NodeState
   ) -> Request? {
+    var request: Request?
     if let compacted = fetch.compactedIndexByPeer.values.min() {
       let last = min(compacted, range.upperBound)
       if node.applied >= last { return compactCorruptEntries(through: last, &node) }
-      return requestLeaderSnapshot(for: max(range.lowerBound, node.applied + 1), fetch, node.core)
+      request = requestLeaderSnapshot(
+        for: max(range.lowerBound, node.applied + 1), fetch, node.core)
+      if node.core.roleKind != .leader { return request }
     }
     // The first attempts after a start often fail only because the peers are not connected yet.
     if let suspect = segments.current, suspect.timeout > SuspectSegment.timeoutMin * 2 {
       node.report(.unrepairable(file: suspect.file, range))
     }
-    return nil
+    return request
   }
 
   /// Compacts corrupt entries that this node has applied and at least one peer has already
