@@ -189,7 +189,7 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   ///     `EngineOptions.segmentBytes`.
   ///   - age: How long to keep an entry after its `LogEntry.time`, or `nil` for no limit. An entry
   ///     may be kept about 2% longer. One whose time is in the future is kept, with those after it,
-  ///     until a leader has held it for one to two times `age` without a restart.
+  ///     until the cluster has run for one to two times `age`.
   /// - Throws: The errors of `append`, or `invalidRequest` if a limit is not positive.
   public func setRetention(bytes: Int? = nil, age: Duration? = nil) async throws(ReplicatedLogError)
   {

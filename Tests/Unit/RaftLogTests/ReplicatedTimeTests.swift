@@ -167,6 +167,27 @@ import Testing
     }
   }
 
+  @Test(arguments: [false, true]) func entryFromTheFutureAgesAcrossRestarts(takesSnapshots: Bool)
+    async throws
+  {
+    let cluster = try TestCluster(nodes: 1) {
+      ReplicatedLog(codec: .json(Int.self), configuration: $0)
+    }
+    for value in 0...9 {
+      cluster.host(of: 1).setWallClockError(milliseconds: value == 0 ? Self.month : 0)
+      try await cluster.run {
+        try await cluster.sleep(for: .seconds(5))
+        try await cluster[1].append(value)
+        if value == 0 { try await cluster[1].setRetention(age: .seconds(17)) }
+        if takesSnapshots { try await cluster[1].takeSnapshot() }
+        let first = try await cluster[1].entries().values().first
+        if value % 6 == 3 { #expect(first == max(0, value - 3)) }
+      }
+      cluster.kill(1)
+      try cluster.restart(1)
+    }
+  }
+
   @Test func clockThatIsCorrectedInTwoStepsTrimsNoEarlierEntry() async throws {
     let cluster = try TestCluster(nodes: 1) {
       ReplicatedLog(codec: .json(Int.self), configuration: $0)

@@ -11,12 +11,15 @@ package enum RetentionCommand: Hashable, Sendable {
   case trim(before: LogIndex, policyIndex: LogIndex)
   /// Replaces the policy. A value of 0 means no limit.
   case policy(bytes: UInt64, age: UInt64)
+  /// Records that the entries before an index have at least this age, whatever their times.
+  case age(before: LogIndex, UInt64)
 
   package init(decoding bytes: Bytes) throws(FormatError) {
     var reader = ByteReader(bytes.span)
     switch (try reader.u8(), try reader.u64(), try reader.u64()) {
     case (1, let index, let policy): self = .trim(before: index, policyIndex: policy)
     case (2, let bytes, let age): self = .policy(bytes: bytes, age: age)
+    case (3, let index, let age): self = .age(before: index, age)
     case (let type, _, _):
       throw FormatError(.unsupported, "unknown retention command \(type); upgrade this node")
     }
@@ -27,6 +30,7 @@ package enum RetentionCommand: Hashable, Sendable {
       switch self {
       case .trim(let index, let policy): (1, index, policy)
       case .policy(let bytes, let age): (2, bytes, age)
+      case .age(let index, let age): (3, index, age)
       }
     var writer = ByteWriter(capacity: 17)
     writer.u8(type)

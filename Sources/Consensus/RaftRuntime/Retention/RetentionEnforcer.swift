@@ -38,6 +38,13 @@ final class RetentionEnforcer: @unchecked Sendable {
   /// Records the state after a batch. A new leader always applies a batch, which starts the timer.
   func update(_ state: RetentionState) {
     if state.policyIndex != self.state.policyIndex { nextSearch = .zero }
+    if state.agedIndex > state.startIndex,
+      state.agedIndex != self.state.agedIndex
+        || state.agedMilliseconds != self.state.agedMilliseconds
+    {
+      let time = host.now - .milliseconds(min(state.agedMilliseconds, 1 << 42))
+      mark = (state.agedIndex, mark?.index == state.agedIndex ? min(time, mark!.time) : time)
+    }
     self.state = state
     scheduleCheck()
   }
@@ -63,26 +70,30 @@ final class RetentionEnforcer: @unchecked Sendable {
     // Each search reads from the disk, and under load each one ends in a trim.
     nextSearch = host.now + min(age / 64, .seconds(60))
     let (seek, now) = (member.node.timeSeek, member.node.clock.time(at: host.now))
-    let start = firstIndex(notKnownToExceed: age)
+    let mark =
+      mark.flatMap { $0.index > state.startIndex ? $0 : nil } ?? (
+        index: state.lastIndex + 1, time: host.now
+      )
+    self.mark = mark
+    let elapsed = host.now - mark.time
+    // While it matters, put the mark in the log, so that it outlasts restarts and leaders.
+    let isNeeded =
+      mark.index > state.startIndex && seek.latestTime(from: state.startIndex) > now + .seconds(1)
+    let record =
+      isNeeded ? RetentionCommand.age(before: mark.index, UInt64(elapsed.totalMilliseconds)) : nil
     host.execute(on: .reader) { [self] in
-      let index = seek.startIndex(for: now - age, from: start, in: directory)
+      let index = seek.startIndex(
+        for: now - age, from: elapsed > age ? mark.index : state.startIndex, in: directory)
       host.execute { [self] in
-        propose(state.dueTrim(firstRecent: index, segments: segments), in: term)
+        propose(state.dueTrim(firstRecent: index, segments: segments) ?? record, in: term)
       }
     }
   }
 
-  private func firstIndex(notKnownToExceed age: Duration) -> LogIndex {
-    guard let mark, mark.index > state.startIndex else {
-      mark = (state.lastIndex + 1, host.now)
-      return state.startIndex
-    }
-    return host.now - mark.time > age ? mark.index : state.startIndex
-  }
-
-  private func propose(_ trim: RetentionCommand?, in term: Term) {
-    guard let trim else { return awaitedIndex = 0 }
-    let item = ProposalQueue.Item([ControlEntry.retention(trim)], fence: term) { [self] outcome in
+  private func propose(_ command: RetentionCommand?, in term: Term) {
+    guard let command else { return awaitedIndex = 0 }
+    let item = ProposalQueue.Item([ControlEntry.retention(command)], fence: term) {
+      [self] outcome in
       host.execute { [self] in awaitedIndex = (try? outcome.result.get().index) ?? 0 }
     }
     proposals.submit(item, context: context)

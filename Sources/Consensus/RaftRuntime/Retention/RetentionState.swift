@@ -19,6 +19,8 @@ package struct RetentionState: Hashable, Sendable {
   /// The oldest runs of internal entries in the retained range. If a trim ends in a run that did
   /// not fit, `lastTrimmedIndex` is too high, which only fails a read that could have succeeded.
   private var gaps: [Range<LogIndex>] = []
+  /// The values of the last `RetentionCommand.age`.
+  private(set) var (agedIndex, agedMilliseconds): (LogIndex, UInt64) = (0, 0)
 
   package init() {}
 
@@ -47,6 +49,7 @@ package struct RetentionState: Hashable, Sendable {
       lastTrimmedIndex = (gaps.first { $0.contains(start - 1) }?.lowerBound ?? start) - 1
       gaps.removeAll { $0.upperBound <= start }
     case .policy(let bytes, let age): (self.bytes, self.age, policyIndex) = (bytes, age, entryIndex)
+    case .age(let index, let age): (agedIndex, agedMilliseconds) = (min(index, lastIndex + 1), age)
     }
   }
 
@@ -68,7 +71,7 @@ package struct RetentionState: Hashable, Sendable {
   }
 
   /// The stored properties in the order of their declaration, as a sequence of u64. The gaps are
-  /// preceded by their count.
+  /// preceded by their count, and the last two values are omitted if they were never set.
   package var encoded: Bytes {
     var writer = ByteWriter(capacity: 56 + 16 * gaps.count)
     for value in [startIndex, lastIndex, lastTrimmedIndex, policyIndex, bytes, age] {
@@ -76,6 +79,7 @@ package struct RetentionState: Hashable, Sendable {
     }
     writer.u64(UInt64(gaps.count))
     for value in gaps.flatMap({ [$0.lowerBound, $0.upperBound] }) { writer.u64(value) }
+    for value in [agedIndex, agedMilliseconds] where agedIndex > 0 { writer.u64(value) }
     return writer.finish()
   }
 
@@ -90,6 +94,9 @@ package struct RetentionState: Hashable, Sendable {
         throw FormatError(.inconsistent, "invalid range of internal entries \(first)-\(end)")
       }
       gaps.append(first..<end)
+    }
+    if reader.remaining > 0 {
+      (agedIndex, agedMilliseconds) = (try reader.counter(), try reader.u64())
     }
     guard (1...lastIndex + 1).contains(startIndex), reader.remaining == 0 else {
       throw FormatError(.inconsistent, "invalid retained range \(startIndex)-\(lastIndex)")

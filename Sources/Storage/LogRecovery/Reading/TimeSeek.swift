@@ -31,6 +31,12 @@ package struct TimeSeek: Sendable {
     (self.group, self.firstIndex, self.segments) = (group, firstIndex, segments)
   }
 
+  /// Returns an upper bound on the times of the entries from `index` onward.
+  package func latestTime(from index: LogIndex) -> LogTime {
+    segments.filter { $0.lastIndex >= index }.map(\.statistics.latestTime).max()
+      ?? LogTime(milliseconds: 0)
+  }
+
   /// Returns an index from the start of the log through the index after its end.
   ///
   /// - Parameters:
