@@ -152,7 +152,7 @@ groups:
         expr: raftlog_differing_replicas > 0
         labels: {severity: critical}
         annotations:
-          summary: Members have different data. Run `raftlog status`, and replace those that it names.
+          summary: Members have different data. Run `raftlog status`, and rebuild the cluster from a correct node.
 
       # Assumes the default of --scrub-every, 24 hours.
       - alert: RaftlogScrubStalled

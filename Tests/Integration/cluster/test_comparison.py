@@ -1,6 +1,7 @@
 """`raftlog scrub` compares the data of all members."""
 
 import random
+import shutil
 
 import pytest
 
@@ -41,6 +42,21 @@ def test_scrub_names_the_member_with_other_data(cluster, command):
         cluster.wait_until(lambda: "replicas differ" in node.stderr, f"{node} logs the difference")
         assert node.metric("raftlog_differing_replicas") == 1
         assert node.is_ready()
+
+    # Rebuild the cluster as the guide says.
+    first = cluster[1]
+    first.call("RAFT", "SNAPSHOT")
+    raftlog("backup", "--data", first.log, "--to", "archive")
+    for node in cluster:
+        node.stop()
+        shutil.rmtree(node.log.path)
+    raftlog("restore", "--from", "archive", "--data", first.log, "--address", first.peer_address)
+    first.start(peers=[first])
+    cluster.wait_until_ready()
+    if command[0] == "SET":
+        assert not any(value in file.read_bytes() for file in first.log.segments())
+        assert first.call("STRLEN", "key") == len(value)
+    assert "agreeing nodes: 1\n" in raftlog("scrub", *at).stdout
 
 
 @pytest.mark.slow

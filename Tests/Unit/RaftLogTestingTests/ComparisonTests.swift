@@ -10,7 +10,6 @@ import Testing
 
     struct Contents: Codable {
       var rows: [Int] = []
-      var firstRetained: LogIndex?
       var checkpoint: [Int: [UInt8]] = [:]
     }
 
@@ -20,7 +19,6 @@ import Testing
     let calls = Mutex((captures: 0, hashes: 0))
 
     func hasData() -> Bool { contents.withLock { !$0.rows.isEmpty } }
-    func firstRetainedIndex() -> LogIndex? { contents.withLock { $0.firstRetained } }
 
     func lastCheckpoint() -> Checkpoint? {
       Checkpoint(rows: contents.withLock { $0.checkpoint.map { .init(id: $0, value: $1) } })
@@ -141,27 +139,6 @@ import Testing
     try await cluster.run { try await cluster[leader].takeSnapshot() }
     #expect(tables[leader]!.calls.withLock { $0 } == (1, 0))
     #expect(try await cluster.run { try await comparison.value }.isConsistent)
-  }
-
-  @Test(arguments: [nil, 1] as [LogIndex?])
-  func nodeThatIsAddedAfterADifferenceCopiesTheLeader(firstRetained: LogIndex?) async throws {
-    for table in tables.values { table.contents.withLock { $0.firstRetained = firstRetained } }
-    let cluster = try TestCluster { [tables] in
-      var configuration = $0
-      configuration.options.snapshots = SnapshotPolicy()
-      return ReplicatedStateMachine(
-        tables[$0.id] ?? Table(), codec: .json, configuration: configuration)
-    }
-    let leader = try cluster.leader()
-    try cluster.perform(1, on: leader)
-    tables[leader]!.contents.withLock { $0.rows = [2] }
-    #expect(try await cluster.verify(on: leader).differing == [leader])
-    try cluster.join(4)
-    let rows = try await cluster.run {
-      try await cluster[leader].add(4, at: cluster.address(of: 4))
-      return try await cluster[4].read { $0.contents.withLock { $0.rows } }
-    }
-    #expect(rows == [2])
   }
 
   @Test func blockedDigestIsAbandoned() async throws {

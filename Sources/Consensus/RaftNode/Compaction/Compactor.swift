@@ -47,8 +47,6 @@ package struct Compactor: ~Copyable {
     case idle(reclaimable: LogIndex)
     /// A reader or the archive has advanced.
     case unpinned
-    /// See `NodeEvent.distrustReplay`.
-    case distrustReplay
     /// The entries through this index are corrupt, a verified snapshot covers them, and a peer has
     /// compacted them. No node compacts a retained entry, so they may be past the local boundary.
     case corruption(through: LogIndex)
@@ -81,7 +79,6 @@ package struct Compactor: ~Copyable {
         min(goal, limits.catchUp) >= limits.firstIndex
       else { return nil }
     case .idle(let reclaimable): goal = min(limits.retention, reclaimable)
-    case .distrustReplay: goal = min(limits.retention, 1)
     case .unpinned:
       guard let delayed = delayedGoal.take() else { return nil }
       goal = delayed

@@ -192,7 +192,6 @@ package struct Node: ~Copyable {
     case .filesScrubbed(let result): perform(repairer.filesScrubbed(result, &state))
     case .scrub: repairer.scrubAll(state)
     case .readsStalled: step(.readsStalled)
-    case .distrustReplay: compact(on: .distrustReplay)
     case .capacityMeasured(let bytes):
       space.capacity = bytes
       checkSpace()

@@ -33,8 +33,6 @@ package enum NodeEvent: Sendable {
   indirect case filesScrubbed(Result<[FileScrub.Fault], StorageError>)
   /// A client requests a scrub of the log, its metadata and the snapshots.
   case scrub
-  /// Compacts the first entry if a snapshot covers it, so that an empty node must install a snapshot.
-  case distrustReplay
   /// See `Event.readsStalled`.
   case readsStalled
   /// The periodic result of `StorageDirectory.measureCapacity`. Without it, the node notices a full

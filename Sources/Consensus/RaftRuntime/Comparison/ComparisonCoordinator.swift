@@ -36,8 +36,6 @@ final class ComparisonCoordinator: @unchecked Sendable {
 
   /// The latest comparison that found a difference, or found all members equal.
   private(set) var verdict: (index: LogIndex, differing: [NodeID]) = (0, [])
-  /// Whether any verdict has been a difference. Old entries or snapshots may still contain it.
-  private(set) var hasFoundDifference = false
   private var round: Round?
   private var nextReply: Reply<ReplicaComparison>?
 
@@ -157,7 +155,6 @@ final class ComparisonCoordinator: @unchecked Sendable {
   func recordVerdict(at index: LogIndex, differing: [NodeID]) {
     guard index > verdict.index else { return }
     verdict = (index, differing)
-    if !differing.isEmpty { hasFoundDifference = true }
     reporter.replicasCompared(at: index, differing: differing)
   }
 

@@ -399,24 +399,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
           .invalidRequest, "node \(target) is shutting down or stalled; choose another voter")
       )
     }
-    guard case .add = change, member.node.roleKind == .leader, member.comparisons.hasFoundDifference
-    else { return member.membership.submit(change, status: peers.status(of: member), reply) }
-    // Replaying the log has led to different states, so the new node needs a copy of this one.
-    takeSnapshot(
-      Reply { [self] result in
-        if case .failure(let error) = result { return reply.fail(error) }
-        let isScheduled = host.execute { [self] in
-          step(.distrustReplay)
-          guard let member = self.member(orFail: reply), reply.isPending else { return }
-          guard member.node.status.compacted > 0 || !applier.hasInitialState else {
-            let message =
-              "nothing was changed: a reader or the archive still needs entry 1; retry later"
-            return reply.fail(ReplicatedLogError(.overloaded, message))
-          }
-          member.membership.submit(change, status: peers.status(of: member), reply)
-        }
-        if !isScheduled { reply.fail(.stopped) }
-      })
+    member.membership.submit(change, status: peers.status(of: member), reply)
   }
 
   func takeSnapshot(_ reply: Reply<LogIndex>) {

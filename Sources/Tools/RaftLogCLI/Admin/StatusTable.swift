@@ -19,7 +19,7 @@ struct StatusTable {
   /// Describes each distinct difference between replicas that the nodes report.
   private var differences: [String] {
     Set(nodes.compactMap { $0["differing"] }).sorted().map {
-      "replicas differ (nodes: \($0)); replace them, and run `raftlog scrub` again"
+      "replicas differ (nodes: \($0)); rebuild the cluster from a correct node (see Backup.md)"
     }
   }
 

@@ -42,7 +42,6 @@ extension NodeEvent {
     case .filesScrubbed: "filesScrubbed"
     case .scrub: "scrub"
     case .readsStalled: "readsStalled"
-    case .distrustReplay: "distrustReplay"
     case .capacityMeasured: "capacityMeasured"
     case .applied: "applied"
     case .unpinned: "unpinned"
