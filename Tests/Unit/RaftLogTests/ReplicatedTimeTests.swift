@@ -188,6 +188,24 @@ import Testing
     }
   }
 
+  @Test func recordsOfAgeDoNotCountTowardTheSizeLimit() async throws {
+    let cluster = try TestCluster(nodes: 1) {
+      var configuration = $0
+      configuration.options.engine.segmentBytes = 64 << 10
+      return ReplicatedLog(codec: .json(Int.self), configuration: configuration)
+    }
+    try await cluster.run {
+      for error in [Self.month, 0] {
+        cluster.host(of: 1).setWallClockError(milliseconds: error)
+        try await cluster.sleep(for: .seconds(2))
+        try await cluster[1].setRetention(bytes: 500, age: .seconds(32))
+      }
+      try await cluster[1].append(1)
+      try await cluster.sleep(for: .seconds(31))
+      #expect(try await cluster[1].entries().values() == [1])
+    }
+  }
+
   @Test func clockThatIsCorrectedInTwoStepsTrimsNoEarlierEntry() async throws {
     let cluster = try TestCluster(nodes: 1) {
       ReplicatedLog(codec: .json(Int.self), configuration: $0)

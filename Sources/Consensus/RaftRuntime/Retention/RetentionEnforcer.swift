@@ -61,7 +61,9 @@ final class RetentionEnforcer: @unchecked Sendable {
   }
 
   private func check(_ member: OpenMember) {
-    let segments = member.node.storage.segments.map { ($0.firstIndex, $0.entryBytes) }
+    let segments = member.node.storage.segments.map {
+      ($0.firstIndex..<max($0.firstIndex, $0.lastIndex + 1), $0.entryBytes)
+    }
     let (state, term) = (state, member.node.term)
     awaitedIndex = .max
     guard let age = state.policy.age, host.now >= nextSearch else {

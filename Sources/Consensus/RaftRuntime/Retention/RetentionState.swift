@@ -6,6 +6,8 @@ package import LogFormat
 /// Invariant: `startIndex` never decreases and is at most `lastIndex + 1`.
 package struct RetentionState: Hashable, Sendable {
   private static let gapsMax = 1024
+  /// The size with which a segment counts a retention command.
+  private static let commandBytes = 42
 
   /// The first index of the retained range, which may be that of an internal entry.
   package private(set) var startIndex: LogIndex = 1
@@ -59,12 +61,20 @@ package struct RetentionState: Hashable, Sendable {
   ///   - firstRecent: An index before which all entries have exceeded the age limit.
   ///   - segments: The leader's segments in index order, with the sizes of their entries.
   func dueTrim(
-    firstRecent: LogIndex, segments: [(firstIndex: LogIndex, bytes: Int)]
+    firstRecent: LogIndex, segments: [(indices: Range<LogIndex>, bytes: Int)]
   ) -> RetentionCommand? {
     var (start, keptBytes) = (firstRecent, 0)
+    var internals = (gaps + [lastIndex + 1..<LogIndex.max])[...]
     for segment in segments.reversed() where keptBytes < bytes {
-      keptBytes += segment.bytes
-      if keptBytes >= bytes { start = max(start, segment.firstIndex) }
+      // The log's own entries must not displace those of the application.
+      var count = 0
+      while let run = internals.last {
+        count += run.clamped(to: segment.indices).count
+        guard run.lowerBound >= segment.indices.lowerBound else { break }
+        internals.removeLast()
+      }
+      keptBytes += max(0, segment.bytes - count * Self.commandBytes)
+      if keptBytes >= bytes { start = max(start, segment.indices.lowerBound) }
     }
     start = min(start, lastIndex + 1)
     return start > startIndex ? .trim(before: start, policyIndex: policyIndex) : nil
