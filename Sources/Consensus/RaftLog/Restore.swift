@@ -97,8 +97,7 @@ public struct Restore: Sendable {
     options.entryBytesMax = Layout.entryBytesMax
     let term = self.catalog.objects.map(\.last.term).max() ?? 0
     var log = try NewLog(
-      in: directory, after: base.previous, time: snapshot?.header.time,
-      continuing: (catalog.history.group, index, term),
+      in: directory, after: base.previous, time: snapshot?.header.time, term: term, recovering: nil,
       as: catalog.history.isCluster ? (id: id, address: address, clusterName: name) : nil,
       options: options,
       seed: seed,

@@ -176,13 +176,17 @@ import Testing
     #expect(databases[Int(new) - 1].sum == 105)
   }
 
-  @Test func restoreFillsAnEmptyDatabaseAndRejectsANewerOne() async throws {
+  /// The old database is at the restored snapshot, at the restore point, or after it.
+  @Test(arguments: [([], 0, 6), ([10], 0, 16), ([10, 100], 1, 16)] as [([Int], LogIndex, Int)])
+  func restoreFillsAnEmptyDatabaseAndRejectsTheOldOne(
+    _ commands: [Int], _ omitted: LogIndex, _ sum: Int
+  ) async throws {
     let database = Database()
     let old = try makeCluster(database)
     try await old.run {
       _ = try await old[1].perform(5)
       _ = try await old[1].takeSnapshot()
-      for command in [10, 100] { _ = try await old[1].perform(command) }
+      for command in commands { _ = try await old[1].perform(command) }
     }
     old.advance(by: .seconds(1))
     old.kill(1)
@@ -191,7 +195,7 @@ import Testing
     let archive = try Archive(url: scratch.path)
     var restore = Restore(
       from: archive, catalog: try archive.backUp(directory: old[diskOf: 1]).catalog)
-    restore.index -= 1
+    restore.index -= omitted
     restore.address = old.address(of: 1)
     func restart(_ cluster: Cluster) throws -> Cluster {
       let disk = SimulatedDisk()
@@ -201,10 +205,11 @@ import Testing
       return cluster
     }
     #expect(try failure(of: restart(old))?.code == .foreignDatabase)
+    #expect(database.sum == commands.reduce(5, +))
     let empty = try makeCluster(Database())
     empty.kill(1)
     let restored = try restart(empty)
-    #expect(try await restored.run { try await restored[1].perform(1) } == 16)
+    #expect(try await restored.run { try await restored[1].perform(1) } == sum)
   }
 
   @Test(arguments: [

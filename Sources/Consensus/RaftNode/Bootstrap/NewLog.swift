@@ -33,22 +33,25 @@ package struct NewLog: ~Copyable {
   ///   - directory: An empty directory.
   ///   - boundary: The entry after which the log starts.
   ///   - time: The time of the snapshot that the log continues, if there is one.
-  ///   - ancestor: The group ID of the old log, the last entry to copy and the highest known term.
+  ///   - term: The highest known term of the old log.
+  ///   - ancestor: For a quorum recovery, the group ID of the old log and the last entry to copy.
   ///   - node: The only member of the new cluster and its cluster name, or `nil` for a standalone
   ///     log.
   ///   - options: The options for the new log.
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings.
   package init(
-    in directory: any StorageDirectory, after boundary: LogPosition, time: LogTime?,
-    continuing ancestor: (group: UID, lastIndex: LogIndex, term: Term),
+    in directory: any StorageDirectory, after boundary: LogPosition, time: LogTime?, term: Term,
+    recovering ancestor: (group: UID, lastIndex: LogIndex)?,
     as node: (id: NodeID, address: String, clusterName: ClusterName?)?, options: EngineOptions,
     seed: UInt64,
     reporter: StorageReporter
   ) throws(LogError) {
     var random = SplitMix64(seed: seed)
     let incarnation = UID(using: &random)
-    let group = UID(inheritingFrom: ancestor.group, through: ancestor.lastIndex, by: incarnation)
+    let group =
+      ancestor.map { UID(inheritingFrom: $0.group, through: $0.lastIndex, by: incarnation) }
+      ?? UID(restoredBy: incarnation)
     let plan = try LogOpener.open(
       directory, options: options, group: group, incarnation: incarnation,
       clusterName: node?.clusterName, isMember: node != nil,
@@ -56,7 +59,7 @@ package struct NewLog: ~Copyable {
     var engine = LogEngine(plan.opened, options: options, seed: random.next())
     var driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)
     if node != nil {
-      let ticket = try engine.save(HardState(term: ancestor.term + 1))
+      let ticket = try engine.save(HardState(term: term + 1))
       try driver.run(&engine, untilDurable: ticket)
     }
     if boundary.index > 0 {
@@ -72,7 +75,7 @@ package struct NewLog: ~Copyable {
     self.driver = driver
     compression = options.compression
     member = node.map { Member(id: $0.id, incarnation: incarnation, address: $0.address) }
-    term = ancestor.term + 1
+    self.term = term + 1
   }
 
   mutating func reportWarnings(to reporter: StorageReporter) {

@@ -251,8 +251,8 @@ package struct QuorumRecovery: Sendable {
     seed: UInt64, reporter: StorageReporter, progress: (LogIndex) -> Void = { _ in }
   ) throws(LogError) -> UID {
     var log = try NewLog(
-      in: target, after: boundary, time: survivor.snapshot?.info.time,
-      continuing: (group, last.index, term),
+      in: target, after: boundary, time: survivor.snapshot?.info.time, term: term,
+      recovering: (group, last.index),
       as: (id, address, clusterName),
       options: options.engine, seed: seed, reporter: reporter)
     defer { log.reportWarnings(to: reporter) }

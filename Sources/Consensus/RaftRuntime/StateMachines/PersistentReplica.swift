@@ -185,6 +185,11 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
         throw NodeError(foreignDatabase: "has another entry \(stored.index) than the recovered log")
       }
     } else if try stored.index > 0 || hasData() {
+      guard group != UID(restoredBy: incarnation) else {
+        throw NodeError(
+          foreignDatabase: "belongs to cluster \(stored.group), but a restore creates a new cluster",
+          isOwn: true)
+      }
       // The node may have crashed between restoring a state and rebinding the database.
       guard case (stored.index, _, var reader)? = try snapshot(),
         try reader.readGroup() == stored.group
