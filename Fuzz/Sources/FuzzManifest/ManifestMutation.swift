@@ -171,7 +171,16 @@ extension Mutation {
     case .deleted(let name): .deleted(mutated(name))
     case .replaced(let uid, let record):
       oneIn(4) ? .replaced(mutated(uid), by: record) : .replaced(uid, by: mutated(record))
+    case .epochs(let history): .epochs(mutated(history))
+    case .snapshotSaved: .epochs(EpochHistory())
     }
+  }
+
+  private mutating func mutated(_ history: EpochHistory) -> EpochHistory {
+    var history = history
+    let epoch = pick(history.epochs)
+    history.begin(mutated(epoch?.id ?? 0), at: mutated(epoch?.firstIndex ?? 1))
+    return history
   }
 
   private mutating func mutated(_ seal: SegmentSeal) -> SegmentSeal {
