@@ -40,6 +40,10 @@ def test_runtime(seeds, scale):
     simulate("runtime", seeds(scale(900, extended=5000)), "--require-coverage")
 
 
+def test_runtime_on_small_disks(seeds, scale):
+    simulate("runtime", seeds(scale(100, extended=2000)), "--small-disks")
+
+
 def test_runtime_is_reproducible_across_processes(seeds):
     def trace_hash(threads):
         report = simulate("runtime", seeds(40), "--threads", threads).stdout

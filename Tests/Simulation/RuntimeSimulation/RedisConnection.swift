@@ -15,6 +15,8 @@ final class RedisConnection: ChannelDuplexHandler, @unchecked Sendable {
   private var reader: CheckedContinuation<Void, Never>?
   /// Whether `disconnect` was called, as opposed to the server closing the connection.
   private(set) var wasDisconnected = false
+  /// While this is set, the server's writes stay in its buffer, as for a client that does not read.
+  var isPaused = false { didSet { channel.flush() } }
 
   /// Returns whether the node has been in an outage since the connection was opened.
   let hasSeenOutage: () -> Bool
@@ -57,9 +59,11 @@ final class RedisConnection: ChannelDuplexHandler, @unchecked Sendable {
 
   func write(context: ChannelHandlerContext, data: NIOAny, promise: EventLoopPromise<Void>?) {
     if !wasDisconnected { received += unwrapOutboundIn(data).readableBytesView }
-    promise?.succeed()
+    if isPaused { context.write(data, promise: promise) } else { promise?.succeed() }
     reader.take()?.resume()
   }
+
+  func flush(context: ChannelHandlerContext) { if !isPaused { context.flush() } }
 
   func channelInactive(context: ChannelHandlerContext) {
     reader.take()?.resume()

@@ -64,10 +64,10 @@ extension RuntimeCluster {
     }
   }
 
-  /// Removes all partitions and limits on disk space.
+  /// Removes all partitions, and the limits on disk space that faults have set.
   func heal() {
     nodes.heal()
-    for node in nodes.nodes { nodes[diskOf: node].capacity = nil }
+    limitDisks(areEnlarged: true)
   }
 
   /// Picks one of a node's next disk mutations, and runs until the event that performs it has

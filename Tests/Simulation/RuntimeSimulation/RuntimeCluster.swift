@@ -15,6 +15,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   private(set) var unfinishedTasks: [String] = []
   /// Whether the clients may start new requests.
   private var hasLoad = true
+  private var areDisksEnlarged = false
   /// If set, `randomNode` chooses among these nodes instead of all.
   var clientTargets: [NodeID]?
   private var restartTimes: [NodeID: Duration] = [:]
@@ -35,6 +36,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     nodes = try TestCluster(nodes: plan.nodes, seed: seed, in: oracle.world) {
       var configuration = $0
       configuration.options = plan.options
+      plan.disks?.configure(&configuration)
       // No virtual time passes while entries are applied, so only an empty slice can end.
       if seed % 5 == 0 { configuration.options.applyTimeSlice = .zero }
       configuration.logger = oracle.logger
@@ -166,7 +168,18 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
     didStart(node)
   }
 
+  /// Removes the limits of all disks, or resets them to those of the plan.
+  func limitDisks(areEnlarged: Bool) {
+    areDisksEnlarged = areEnlarged
+    for node in nodes.nodes { limitDisk(of: node) }
+  }
+
+  private func limitDisk(of node: NodeID) {
+    nodes[diskOf: node].capacity = plan.disks?.capacity(of: node, isEnlarged: areDisksEnlarged)
+  }
+
   func didStart(_ node: NodeID) {
+    limitDisk(of: node)
     workload.didStart(nodes[node], on: nodes.host(of: node))
     times.set(nodes.host(of: node), of: node)
   }

@@ -45,12 +45,13 @@ package struct RuntimeExplorer: Explorer {
   /// passes a description of each event to `trace`.
   package init(
     seed: UInt64, steps: Int = defaultSteps, clientKind: RuntimePlan.ClientKind? = nil,
-    alwaysArchives: Bool = false, trace: ((String) -> Void)? = nil
+    alwaysArchives: Bool = false, hasSmallDisks: Bool = false, trace: ((String) -> Void)? = nil
   ) {
     (self.seed, self.trace) = (seed, trace)
     var random = SplitMix64(seed: seed)
     plan = RuntimePlan(
-      &random, clientKind: clientKind, archives: alwaysArchives || !seed.isMultiple(of: 2))
+      &random, clientKind: clientKind, archives: alwaysArchives || !seed.isMultiple(of: 2),
+      hasSmallDisks: hasSmallDisks)
     clusterSeed = random.next()
     var time = Duration.zero
     actions = (0..<steps).map { [plan] _ in
@@ -83,6 +84,10 @@ package struct RuntimeExplorer: Explorer {
       oracle, seed: clusterSeed &+ 7, changingUntil: actions.last?.time ?? .zero)
     do {
       switch plan.clientKind {
+      case .streams where plan.disks != nil:
+        try run(FullStreamsWorkload(plan, plan.disks!, oracle, seed: clusterSeed &+ 1))
+      case .inMemory where plan.disks != nil:
+        try run(FullStateWorkload(plan.disks!, oracle, seed: clusterSeed &+ 1))
       case .redis: try run(RedisWorkload(RedisServers(plan, oracle), seed: clusterSeed))
       case .streams:
         try run(StreamWorkload(plan, oracle, seed: clusterSeed &+ 1))

@@ -18,6 +18,8 @@ package struct RuntimePlan: Sendable {
   let clients: Int
   let clientKind: ClientKind
   let leaderTimeout: Duration
+  /// Set if the clients fill the disks.
+  let disks: SmallDisks?
   /// Whether the nodes archive to a store that has faults.
   let archives: Bool
   /// The kinds of action that this run may perform: `heal` and about half of the others, chosen at
@@ -25,14 +27,17 @@ package struct RuntimePlan: Sendable {
   let kinds: [RuntimeAction.Kind]
   private(set) var options = NodeOptions.small
 
-  init(_ random: inout SplitMix64, clientKind: ClientKind?, archives: Bool) {
+  init(_ random: inout SplitMix64, clientKind: ClientKind?, archives: Bool, hasSmallDisks: Bool) {
     self.archives = archives
     nodes = random.pick([1, 2, 3, 3, 3, 3, 4, 5])
     clients = 2 + random.next(below: 4)
     let randomKind = random.pick([ClientKind.redis, .streams, .inMemory, .persistent, .log])
-    self.clientKind = clientKind ?? randomKind
+    let fillingKind: ClientKind = randomKind == .inMemory ? .inMemory : .streams
+    self.clientKind = clientKind ?? (hasSmallDisks ? fillingKind : randomKind)
+    disks = hasSmallDisks ? SmallDisks(nodes: nodes, &random) : nil
     leaderTimeout = .milliseconds(random.pick([0, 50, 1000]))
     kinds = RuntimeAction.Kind.allCases.filter { $0 == .heal || random.oneIn(2) }
+      .filter { $0 != .fillDisk || !hasSmallDisks }
     options.engine.manifestPreallocationBytes = 1 << 10
     options.raft.electionTimeoutMax = .seconds(1)
     options.raft.clockDriftMax = random.pick([nil, 0])
@@ -49,9 +54,8 @@ package struct RuntimePlan: Sendable {
     snapshots.entriesKept = random.pick([0, 20])
     snapshots.retryInterval = .milliseconds(100)
     options.snapshots = snapshots
-    persistentFault = random.pick([
-      nil, nil, nil, .fullDisks, .fullDisksAndRestart, .slowFollower,
-    ])
+    let faults = [nil, nil, nil, PersistentFault.fullDisks, .fullDisksAndRestart, .slowFollower]
+    persistentFault = hasSmallDisks ? nil : random.pick(faults)
     // The headroom must hold a few segments and snapshots, as it does with the default sizes.
     if persistentFault != nil { options.engine.reserveBytes = 96 << 10 }
     var peek = random
@@ -63,7 +67,8 @@ package struct RuntimePlan: Sendable {
   /// A one-line description for failure reports.
   package var summary: String {
     "\(nodes) nodes; \(clients) \(clientKind) clients; "
-      + (archives ? "archive; " : "") + "leader timeout \(leaderTimeout); actions: "
+      + (archives ? "archive; " : "") + (disks.map { "\($0); " } ?? "")
+      + "leader timeout \(leaderTimeout); actions: "
       + kinds.map { "\($0)" }.joined(separator: ", ")
   }
 }

@@ -33,7 +33,14 @@ struct RuntimeCommand: ParsableCommand {
   @Flag(help: "Print every action, client operation and log message. Requires --seed.")
   var trace = false
 
+  @Flag(help: "Fill small disks and quotas, with stream or in-memory clients.")
+  var smallDisks = false
+
   func validate() throws {
+    guard !smallDisks || !requireCoverage && [nil, .streams, .inMemory].contains(clients) else {
+      throw ValidationError(
+        "--small-disks takes only stream or in-memory clients, and no --require-coverage.")
+    }
     try options.check(steps: steps, trace: trace)
     guard !requireCoverage || clients == nil else {
       throw ValidationError("--require-coverage needs all kinds of clients; omit --clients.")
@@ -44,6 +51,7 @@ struct RuntimeCommand: ParsableCommand {
     try options.explore(requiresCoverage: requireCoverage) { seed in
       RuntimeExplorer(
         seed: seed, steps: steps, clientKind: clients, alwaysArchives: archive,
+        hasSmallDisks: smallDisks,
         trace: trace ? { print($0) } : nil)
     }
   }

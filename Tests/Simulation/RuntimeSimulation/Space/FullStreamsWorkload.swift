@@ -1,0 +1,262 @@
+import LogBuffers
+import LogFormat
+import RESPCodec
+import RESPKeyspace
+import RESPServer
+import RaftLog
+import RaftLogTesting
+
+/// Redis clients that fill `SmallDisks` with records and strings, and then delete, drain and read.
+///
+/// - A deletion never fails for lack of space, however useless it is.
+/// - A delivery fails for lack of space only if other groups never acknowledge theirs.
+/// - The retry of an executed request gets its stored reply.
+/// - From every state, deleting all but the stream `kept` makes writes resume.
+/// - That stream keeps its records, also for a reader that pauses while they are moved.
+final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
+  typealias Cluster = RuntimeCluster<FullStreamsWorkload>
+  typealias Node = RedisServers.Node
+
+  private enum Data: CaseIterable {
+    case random, compressible, tiny, huge, strings
+    /// Each body goes to all streams, so it compresses only as long as the copies are together.
+    case repeated
+  }
+
+  let servers: RedisServers
+  private let oracle: RuntimeOracle
+  private let disks: SmallDisks
+  private let kinds: [Data]
+  private let hasIdleGroups: Bool
+  /// One in this many records goes to `kept`, until it has `keptBytesLeft`.
+  private let keptInterval: Int
+  private var keptBytesLeft: Int
+  /// The hashes of the bodies of the acknowledged records in `kept`.
+  private var kept: [StreamID: UInt64] = [:]
+  private var stringCount = 0
+  private var mayBeFull = true
+  private var random: SplitMix64
+
+  init(_ plan: RuntimePlan, _ disks: SmallDisks, _ oracle: RuntimeOracle, seed: UInt64) {
+    var random = SplitMix64(seed: seed)
+    (servers, self.oracle, self.disks) = (RedisServers(plan, oracle), oracle, disks)
+    kinds = (0...random.next(below: 3)).map { _ in random.pick(Data.allCases) }
+    hasIdleGroups = random.oneIn(3)
+    keptInterval = random.pick([1, 3, 100])
+    keptBytesLeft = random.pick([2000, (disks.bytes - 11 * SmallDisks.stepBytes) / 3])
+    self.random = random
+  }
+
+  func makeNode(_ configuration: NodeConfiguration) -> Node {
+    Node(configuration: configuration, extentBytes: SmallDisks.stepBytes)
+  }
+
+  func didStart(_ node: Node, on host: SimulatedHost) {
+    var cleaning = CleaningPolicy()
+    cleaning.stepBytes = SmallDisks.stepBytes * 15 / 32
+    servers.start(
+      node, on: host, KeyspaceServices(node, on: host, cacheBytes: 0, cleaning: cleaning))
+  }
+
+  // MARK: Requests
+
+  /// Sends a pipeline, and returns its replies. Those that `mayBeFull` does not excuse are checked.
+  @discardableResult
+  private func send(_ commands: [[String]], to node: NodeID, mayBeFull: Bool = false) async
+    -> [Reply?]
+  {
+    let replies = await servers.request(commands, to: node)
+    for (command, reply) in zip(commands, replies) {
+      guard !mayBeFull, reply?.isError("MISCONF") == true || reply?.isError("ERR") == true,
+        // A leader whose writes fail steps down, but it rejects all requests until then.
+        disks.isSmaller(oracle.leaders.max { $0.key < $1.key }?.value ?? 0) == false
+      else { continue }
+      oracle.recordViolation("\(command.prefix(3)) failed on node \(node): \(reply!)")
+    }
+    return replies
+  }
+
+  /// Appends some data, and returns `false` if the cluster is full.
+  private func append(to node: NodeID, _ random: inout SplitMix64) async -> Bool {
+    let kind = random.pick(kinds)
+    var commands: [[String]] = []
+    func add(_ body: String, to stream: String? = nil) {
+      let isKept = stream == nil && random.oneIn(keptInterval) && keptBytesLeft > body.utf8.count
+      if isKept { keptBytesLeft -= body.utf8.count + 64 }
+      let key = isKept ? "kept" : stream ?? random.pick(["jobs", "jobs", "other"])
+      commands.append(["XADD", key, "*", "f", body])
+    }
+    switch kind {
+    case .random: for _ in 0..<random.pick([1, 10, 40]) { add(random.text(bytes: 1000)) }
+    case .tiny: for _ in 0..<800 { add(random.text(bytes: 24)) }
+    case .huge: add(random.text(bytes: 60_000 + random.next(below: 60_000)))
+    case .compressible:
+      for _ in 0..<50 { add(random.text(bytes: 400) + String(repeating: "x", count: 1600)) }
+    case .repeated:
+      for _ in 0..<25 {
+        let body = random.text(bytes: 1000)
+        for stream in [nil, "jobs", "other"] { add(body, to: stream) }
+      }
+    case .strings:
+      for _ in 0..<4 {
+        stringCount += 1
+        commands.append(["SET", "s\(stringCount)", random.text(bytes: 8000)])
+      }
+    }
+    let replies = await send(commands, to: node, mayBeFull: true)
+    for (command, reply) in zip(commands, replies) where command[1] == "kept" {
+      if let id = try? reply?.streamID { kept[id] = Self.hash(command[4]) }
+    }
+    return !replies.contains { $0?.isError("MISCONF") == true }
+  }
+
+  private static func hash(_ text: String) -> UInt64 {
+    text.utf8.reduce(0) { ($0 ^ UInt64($1)) &* 0x100_0000_01B3 }
+  }
+
+  /// Sends deletions that free nothing, either as one large command or as many small ones.
+  private func deleteNothing(on node: NodeID, _ random: inout SplitMix64) async {
+    let counts = random.oneIn(2) ? [100] : [1, 1, 1, 1, 1, 1]
+    for count in counts {
+      await send([["DEL"] + (0..<count).map { _ in random.text(bytes: 1000) }], to: node)
+    }
+  }
+
+  /// Takes jobs, acknowledges each, and trims them.
+  private func work(on node: NodeID) async {
+    let read = ["XREADGROUP", "GROUP", "workers", "w", "COUNT", "5", "STREAMS", "jobs", ">"]
+    let reply = await send([read], to: node, mayBeFull: hasIdleGroups)[0]
+    let ids = (try? reply?.recordsOfOneStream.elements.map { try $0.elements[0].string }) ?? []
+    for id in ids { await send([["XACK", "jobs", "workers", id]], to: node) }
+    if let last = ids.last { await send([["XTRIM", "jobs", "MINID", last]], to: node) }
+  }
+
+  private func readWithoutAcknowledging(on node: NodeID, _ random: inout SplitMix64) async {
+    let group = "idle\(random.next(below: 30))"
+    let read = ["XREADGROUP", "GROUP", group, "c", "STREAMS", "jobs", ">"]
+    await send([read], to: node, mayBeFull: true)
+  }
+
+  private func createGroups(on node: NodeID) async {
+    let groups = ["workers"] + (0..<(hasIdleGroups ? 30 : 0)).map { "idle\($0)" }
+    let commands = groups.map { ["XGROUP", "CREATE", "jobs", $0, "0", "MKSTREAM"] }
+    await send(commands, to: node, mayBeFull: true)
+  }
+
+  func runClient(on cluster: Cluster, _ random: inout SplitMix64) async {
+    let node = cluster.randomNode(&random)
+    switch random.next(below: 12) {
+    case 0..<7: for _ in 0..<4 { _ = await append(to: node, &random) }
+    case 7: await createGroups(on: node)
+    case 8: await deleteNothing(on: node, &random)
+    case 9: await work(on: node)
+    case 10 where hasIdleGroups: await readWithoutAcknowledging(on: node, &random)
+    default: await send([["XTRIM", "other", "MAXLEN", "\(random.next(below: 500))"]], to: node)
+    }
+  }
+
+  // MARK: Liveness
+
+  /// First deletes all but `kept`, if the cluster may be full.
+  func write(on node: NodeID, of cluster: Cluster) async -> Bool {
+    if mayBeFull {
+      let keys = ["jobs", "other"] + (0...stringCount).map { "s\($0)" }
+      guard case .integer? = await send([["DEL"] + keys], to: node)[0] else { return false }
+      mayBeFull = false
+    }
+    return await servers.request(["SET", "liveness", "1"], to: node) == .ok
+  }
+
+  struct Unavailable: Error {}
+
+  func readState(of node: Node, _ oracle: RuntimeOracle) async throws -> [UInt64?] {
+    let reply = await servers.request(["XRANGE", "kept", "-", "+"], to: node.configuration.id)
+    guard case .reply(let records) = servers.classify(reply) else { throw Unavailable() }
+    return [UInt64(try check(records, contain: kept))]
+  }
+
+  private func check(_ reply: Reply, contain expected: [StreamID: UInt64]) throws -> Int {
+    let records = try reply.elements.map { try $0.elements(count: 2) }
+    let matches = try records.count {
+      try expected[$0[0].streamID] == Self.hash($0[1].elements[1].string)
+    }
+    if matches != expected.count {
+      oracle.recordViolation("only \(matches) of \(expected.count) records are intact")
+    }
+    return records.count
+  }
+
+  /// Fills the disks again without faults, and puts the full cluster under load.
+  func checkIdleCluster(_ cluster: Cluster) throws {
+    try cluster.onFullDisks { [self] members in
+      let node = random.pick(members)
+      await createGroups(on: node)
+      guard let session = try? await send([["RAFT", "SESSION"]], to: node)[0]?.number else {
+        return
+      }
+      let request = ["RAFT", "SESSION", "\(session)", "1", "XADD", "other", "*", "f", "v"]
+      let stored = await send([request], to: node, mayBeFull: true)[0]
+      var random = self.random.split()
+      mayBeFull = true
+      for _ in 0..<2000 where oracle.isPassing {
+        guard await append(to: node, &random) else { break }
+      }
+      if case .bulk? = stored, case let reply = await send([request], to: node)[0], reply != stored,
+        case .reply = servers.classify(reply)
+      {
+        oracle.recordViolation("a retry got \(reply as Any) instead of \(stored!)")
+      }
+      await servers.withConnection(to: node) { reader in
+        let expected = kept
+        reader.isPaused = true
+        try reader.send(RedisConnection.encode(["XRANGE", "kept", "-", "+"]))
+        await runLoadOnFullDisks(of: members, cluster)
+        reader.isPaused = false
+        // A node that installs a snapshot can lack the records for a while.
+        if case .reply(let records) = servers.classify(try await servers.nextReply(on: reader)) {
+          _ = try check(records, contain: expected)
+        }
+      }
+      await cluster.require("writes do not resume after a deletion") {
+        await write(on: node, of: cluster)
+      }
+    }
+  }
+
+  private func runLoadOnFullDisks(of members: [NodeID], _ cluster: Cluster) async {
+    await withDiscardingTaskGroup { group in
+      for client in 0..<4 {
+        group.addTask { [self, random = random.split()] in
+          var random = random
+          for _ in 0..<8 where oracle.isPassing {
+            let node = random.pick(members)
+            switch client {
+            case 0: await work(on: node)
+            case 1 where hasIdleGroups:
+              for _ in 0..<4 { await readWithoutAcknowledging(on: node, &random) }
+            default: await deleteNothing(on: node, &random)
+            }
+          }
+        }
+      }
+    }
+  }
+}
+
+extension RuntimeCluster {
+  /// Runs `body` without faults on the members that have enough space, and lets the cluster converge.
+  func onFullDisks(_ body: @escaping @Sendable ([NodeID]) async -> Void) throws {
+    nodes.setRoundTripDelay(.zero)
+    for node in nodes.nodes { nodes.setWriteDelay(.zero, of: node) }
+    startTask("full disk check") { [self] in
+      guard let leader = lastLeader, let status = try? await nodes[leader].status() else { return }
+      // A smaller disk blocks a cluster that needs it for a quorum.
+      if status.members.count(where: \.suffrage.votes) >= 3 { limitDisks(areEnlarged: false) }
+      let members = status.members.map(\.id).filter { !plan.disks!.isSmaller($0) }
+      if !members.isEmpty { await body(members) }
+      oracle.count(.deletionOnFullDisks)
+    }
+    try waitForTasks()
+    if oracle.isPassing { try converge() }
+  }
+}
