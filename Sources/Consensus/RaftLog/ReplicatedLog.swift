@@ -216,6 +216,14 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
     async throws(ReplicatedLogError)
   {
     try await request(name) { (runtime) throws(ReplicatedLogError) in
+      // A trim that removes nothing would only use up the space for those that do.
+      if case .trim(let index, _) = command, fence == nil,
+        try await runtime.appliedState(.local).retention?.removesEntries(before: index) == false,
+        try await runtime.appliedState(.linearizable).retention?.removesEntries(before: index)
+          == false
+      {
+        return
+      }
       do throws(ReplicatedLogError) {
         _ = try await runtime.perform(.retention(command), fence: fence)
       } catch {

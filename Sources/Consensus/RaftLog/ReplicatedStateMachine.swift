@@ -89,7 +89,8 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   ) async throws(ReplicatedLogError) -> (output: Machine.Output, index: LogIndex) {
     try await request("perform") { (runtime) throws(ReplicatedLogError) in
       var envelope = try envelope(for: command, key: idempotencyKey)
-      let freesSpace = Machine.freesSpace(command)
+      var options = ProposalOptions(
+        fence: fence, spaceUse: Machine.freesSpace(command) ? .deletion : .growth)
       if case let version = Machine.requiredVersion(for: command), version > runtime.activeVersion {
         try await runtime.waitUntilActive(version: version)
       }
@@ -102,12 +103,17 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
           if uncertain != nil { try await runtime.waitForRetry() }
           let reply = Promise<Machine.Output, ReplicatedLogError>()
           let waiter = ProposalWaiter<Machine.Output> { reply.complete($0) }
-          unsafe runtime.perform(
-            envelope.encoded, options: ProposalOptions(fence: fence, freesSpace: freesSpace),
-            for: waiter)
+          unsafe runtime.perform(envelope.encoded, options: options, for: waiter)
           return (try await reply.value(), waiter.commandIndex)
         } catch {
           guard error.code != .cancelled, !error.isOutputEvicted else { throw error }
+          // A repetition adds no data, and must not be told that its command had no effect.
+          if error.isLackOfSpace, options.spaceUse == .growth, idempotencyKey != nil {
+            do throws(ReplicatedLogError) {
+              if try await runtime.hasApplied(key: envelope.key) { options.spaceUse = .deletion }
+            } catch { throw uncertain ?? error }
+            if options.spaceUse == .deletion { continue }
+          }
           guard error.mayHaveTakenEffect else { throw uncertain ?? error }
           guard let deadline, runtime.host.now < deadline else { throw error }
           (uncertain, envelope.retriesAfter) = (error, appliedIndex)
@@ -245,7 +251,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
 
   /// Performs an encoded command, without waiting for its version to become active.
   package func perform(
-    payload: Bytes, fence: Term? = nil, freesSpace: Bool = false, isCopy: Bool = false,
+    payload: Bytes, options: ProposalOptions = ProposalOptions(),
     _ reply: consuming @escaping @Sendable (Result<Machine.Output, ReplicatedLogError>) -> Void
   ) {
     let runtime = preparedRuntime
@@ -254,8 +260,6 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     {
       return reply(.failure(error))
     }
-    var options = ProposalOptions(fence: fence, freesSpace: freesSpace)
-    options.isCopy = isCopy
     unsafe runtime.perform(payload, options: options, for: ProposalWaiter(reply))
   }
 

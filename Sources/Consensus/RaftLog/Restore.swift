@@ -96,16 +96,15 @@ public struct Restore: Sendable {
     var options = EngineOptions()
     options.entryBytesMax = Layout.entryBytesMax
     let term = self.catalog.objects.map(\.last.term).max() ?? 0
-    var log = try NewLog(
-      in: directory, after: base.previous, time: snapshot?.header.time, term: term, recovering: nil,
-      as: catalog.history.isCluster ? (id: id, address: address, clusterName: name) : nil,
-      options: options,
-      seed: seed,
-      reporter: StorageReporter(nil))
-
     let range = base.indices.lowerBound..<index + 1
     let entryBytes = catalog.objects.filter { $0.kind == .entries && $0.indices.overlaps(range) }
       .reduce(0) { $0 + Double($1.size) }
+    var log = try NewLog(
+      in: directory, after: base.previous, time: snapshot?.header.time, term: term, recovering: nil,
+      as: catalog.history.isCluster ? (id: id, address: address, clusterName: name) : nil,
+      dataBytes: Int(min(entryBytes, 0x1p60)), options: options, seed: seed,
+      reporter: StorageReporter(nil))
+
     let logShare = entryBytes / max(entryBytes + Double(base.size), 1)
     if !range.isEmpty {
       try archive.read(ClosedRange(range), in: catalog) { entries in

@@ -49,23 +49,25 @@ package final class NodeHandle: Sendable {
   /// A committed index, which precedes the entry of every later proposal.
   package var appliedIndex: LogIndex { applier.steps }
 
-  /// Whether the node is taking a snapshot, which may free space. Call this on the event loop.
-  package var isTakingSnapshot: Bool { loop.stage.member?.node.isTakingSnapshot ?? false }
-
   /// The current term if this node is the leader. Call this on the event loop.
   package var leaderTerm: Term? {
     guard let member = loop.stage.member, member.node.roleKind == .leader else { return nil }
     return member.node.term
   }
 
-  /// The log's disk usage, or nil unless the node is running. Call this on the event loop.
-  package var logSpace: LogSpace? { loop.stage.member?.node.logSpace }
+  /// Returns the size of the oldest records that the cleaner should move, and whether requests
+  /// depend on that. The result is nil if there is nothing to do. Call this on the event loop.
+  package func cleaningGoal(slackBytes: Int) -> (bytes: Int, isNeeded: Bool)? {
+    guard let member = loop.stage.member else { return nil }
+    if member.node.needsCleaning { return (4 * member.node.budget.report.stepBytes, true) }
+    return member.node.budget.recordBytesWorthMoving(slackBytes: slackBytes).map { ($0, false) }
+  }
+
+  /// See `Event.cleanerBlocked`. Call this on the event loop.
+  package func setCleanerBlocked(_ isBlocked: Bool) { loop.step(.cleanerBlocked(isBlocked)) }
 
   /// The commit index, or 0 unless the node is running. Call this on the event loop.
   package var commitIndex: LogIndex { loop.stage.member?.node.commitIndex ?? 0 }
-
-  /// See `Node.hasDeletionMargin`. Call this on the event loop.
-  package var hasDeletionMargin: Bool { loop.stage.member?.node.hasDeletionMargin ?? true }
 
   // MARK: Lifecycle
 
@@ -192,6 +194,11 @@ package final class NodeHandle: Sendable {
     try await unsafe read(consistency) { SummaryWaiter($0) }
   }
 
+  /// Returns whether a command with this idempotency key has been applied, as a linearizable read.
+  package func hasApplied(key: Bytes) async throws(ReplicatedLogError) -> Bool {
+    try await unsafe read(.linearizable) { SummaryWaiter($0, key: key) }.hasKey
+  }
+
   /// Makes one attempt at a linearizable read, without waiting for a leader.
   package func attemptLinearizableRead() async throws(ReplicatedLogError) -> AppliedState {
     try await Promise.awaiting { unsafe read(SummaryWaiter($0)) }
@@ -235,7 +242,7 @@ package final class NodeHandle: Sendable {
   /// 60 seconds. Call this on the event loop.
   ///
   /// A pin does not delay the installation of a snapshot from the leader, which replaces the log,
-  /// or the compaction after a snapshot while writes to the log fail for lack of space.
+  /// and it yields if the node needs the space.
   package func pinEntries(from index: LogIndex) -> LogPin {
     loop.pins.pin(from: index, context: loop)
   }

@@ -65,6 +65,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     var unreadiness: Readiness.Reason?
     var mayHaveTakenEffect = false
     var isDuringTransfer = false
+    var isLackOfSpace = false
     var isOutputEvicted = false
   }
 
@@ -105,6 +106,8 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
   public var mayHaveTakenEffect: Bool { fields.mayHaveTakenEffect }
   /// True if `leader` is the target of a leadership transfer that may still fail.
   var isDuringTransfer: Bool { fields.isDuringTransfer }
+  /// True if the leader rejected the request for lack of space. It is `overloaded` if waiting helps.
+  package var isLackOfSpace: Bool { fields.isLackOfSpace }
   /// True if the code is `unknownOutput` and a retry with the same idempotency key cannot help.
   package var isOutputEvicted: Bool { fields.isOutputEvicted }
 
@@ -253,6 +256,16 @@ extension ReplicatedLogError {
       self.init(
         .storage,
         "the disk or the log quota is full on the leader or a majority; delete data or add space")
+      fields.isLackOfSpace = true
+    case .reclaimingSpace:
+      self.init(.overloaded, "the cluster is freeing disk space for the request; retry later")
+      fields.isLackOfSpace = true
+    case .tooLargeForDisk(let bytes, let limit):
+      self.init(
+        .tooLarge,
+        "request too large for the disks: \(bytes) bytes (limit \(limit)); split it, or use disks "
+          + "and quotas of at least 64 times its size")
+      fields.isLackOfSpace = true
     case .halted(.storage(let fault)): self.init(.storage, "\(HaltReason.storage(fault))")
     case .halted(let reason): self.init(.stopped, "\(reason)")
     case .changePending(let index):

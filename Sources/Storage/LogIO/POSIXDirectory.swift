@@ -289,7 +289,12 @@ func retrying(
     if result != -1 { return result }
     let code = lastError()
     if code != .interrupted {
-      throw StorageError(operation, path: path, errno: code, offset: offset)
+      var error = StorageError(operation, path: path, errno: code, offset: offset)
+      if code == .noSpace, operation == .open || operation == .makeDirectory {
+        let parent = FilePath(path).removingLastComponent().string
+        error.isOutOfInodes = unsafe raftlog_lacks_inodes(parent.isEmpty ? "." : parent) != 0
+      }
+      throw error
     }
   }
 }

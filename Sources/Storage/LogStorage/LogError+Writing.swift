@@ -13,9 +13,9 @@ extension LogError {
   /// clean, so a retry could succeed without writing them.
   init(writing error: StorageError) {
     if error.isOutOfSpace && !error.isSyncFailure {
+      let remedy = error.isOutOfInodes ? "retry then" : "free disk space and retry"
       self.init(
-        .diskFull,
-        "\(error); the request failed, but earlier entries are intact; free disk space and retry",
+        .diskFull, "\(error); the request failed, but earlier entries are intact; \(remedy)",
         storageError: error)
     } else {
       self.init(poisoning: error)

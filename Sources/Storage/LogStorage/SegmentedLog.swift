@@ -203,7 +203,9 @@ public final class SegmentedLog: Sendable {
     // generated. Otherwise, the engine would be seeded with recovery's first random value, which
     // can be read from the manifest.
     var random = SplitMix64(seed: ~seed)
-    let engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
+    var engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
+    let capacity = min(Int(clamping: directory.freeBytes), SpaceBudget.unlimited) + engine.diskBytes
+    engine.limitSegments(toBytes: SpaceBudget.stepBytes(of: capacity, atLeast: 0))
     let driver = LogDriver(
       engine: engine, directory: directory, lock: lock, reporter: reporter.queued())
     try driver.start()

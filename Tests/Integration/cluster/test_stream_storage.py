@@ -1,7 +1,6 @@
 """Stream records are stored in the log, whose space returns when they are trimmed."""
 
 import contextlib
-import functools
 import random
 import re
 import select
@@ -253,30 +252,40 @@ def test_deleting_frees_full_disks_after_an_old_stream(network):
     fill_and_recover(network, 20 * MIB, "DEL", "s")
 
 
-def count_until_rejected(command):
-    """Repeats a command until the node keeps its remaining space for large deletions."""
-    accepted = 0
-    with pytest.raises(redis.ResponseError, match="kept for large deletions"):
-        while accepted < 1000:
-            command()
-            accepted += 1
-    return accepted
-
-
-def test_deliveries_on_a_full_quota_leave_space_for_the_trim(cluster):
-    node = cluster.start("--log-max", "32MiB", size=1)[1]
-    node.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+def fill(node, key):
+    """Appends records until the cluster is full, and returns the next ID."""
     number = 1
-    while try_append(node, "s", range(number, number + 4)):
+    while try_append(node, key, range(number, number + 4)):
         number += 4
-    # The node briefly has less space while it seals the segment that was active when it filled up.
+    return number + 4
+
+
+def test_worker_drains_a_full_quota_behind_an_old_record(cluster):
+    node = cluster.start("--log-max", "32MiB", size=1)[1]
+    append(node, "old", 1)
+    node.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+    number = fill(node, "s")
     with client(node) as connection:
-        deliver = functools.partial(connection.xreadgroup, "g", "c", {"s": ">"}, count=1)
-        counts = []
-        cluster.wait_until(
-            lambda: counts.append(count_until_rejected(deliver)) or sum(counts) > 20, "deliveries"
-        )
-        count_until_rejected(lambda: connection.xack("s", "g", 1))
-        assert count_until_rejected(lambda: connection.delete("missing")) >= 16
-    assert node.call("XTRIM", "s", "MAXLEN", 1) > 0
-    cluster.wait_until(lambda: try_append(node, "s", [number + 4]), "appends work again")
+        # These take twice the quota, and free nothing.
+        for _ in range(64):
+            assert connection.delete(random.randbytes(MIB - 100)) == 0
+        while reply := connection.xreadgroup("g", "c", {"s": ">"}, count=1):
+            id = reply[0][1][0][0]
+            assert connection.xack("s", "g", id) == 1
+            connection.xtrim("s", minid=id, approximate=False)
+    cluster.wait_until(lambda: try_append(node, "s", [number]), "appends work again")
+    check(node, "old", [1])
+
+
+def test_slow_reader_follows_records_that_are_moved_while_space_is_short(cluster):
+    node = cluster.start("--log-max", "48MiB", size=1)[1]
+    last = count(24 * MIB)
+    append(node, "s", last)
+    with Connection(node.client_port) as reader:
+        reader.send(encode(b"XRANGE", b"s", b"-", b"+"))
+        assert reader.reader.readline() == b"*%d\r\n" % last
+        append(node, "capped", count(64 * MIB), maxlen=1)
+        assert relocated(cluster) >= last
+        for number in range(1, last + 1):
+            is_correct = reader.read_reply().endswith(encode(b"v", body("s", number)))
+            assert is_correct, f"record {number} differs"

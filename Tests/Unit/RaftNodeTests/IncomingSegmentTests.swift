@@ -184,9 +184,8 @@ import Testing
     // A different segment with the same first index must not replace the pending segment.
     let other = try makeSegment(1...7, previousTerm: 0, sequence: 8)
     send(other.info, other.file)
-    var reply = AppendReply(.matched(0), epoch: epoch)
-    reply.isDiskFull = true
-    #expect(lastSent == .appendReply(reply))
+    guard case .appendReply(let reply) = lastSent else { throw CancellationError() }
+    #expect(reply.result == .matched(0) && reply.epoch == epoch && reply.space?.isFull == true)
     fixture.disk.capacity = nil
     for _ in 0..<40 where fixture.node.applied < 5 {
       fixture.advanceTime(.milliseconds(300))

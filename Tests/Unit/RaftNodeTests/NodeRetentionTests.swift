@@ -75,17 +75,16 @@ import Testing
     #expect(fixture.node.firstIndex == 41)
   }
 
-  @Test func pinDelaysCompaction() throws {
+  @Test(arguments: [false, true]) func pinDelaysCompaction(untilSpaceIsShort: Bool) throws {
     let fixture = try makeSoleVoter(retainingFrom: 1)
     fixture.node.firstPinned = 10
     fixture.firstRetained = 41
     _ = fixture.propose([Bytes("trim")])
     fixture.takeSnapshot(Bytes("state"), at: 41)
-    fixture.step(.capacityMeasured(1))
     for _ in 0..<3 { fixture.advanceTime(.seconds(1)) }
     #expect(try payload(at: 10, of: fixture.node, on: fixture.disk) == Bytes("entry 10."))
-    fixture.node.firstPinned = .max
-    fixture.step(.unpinned)
+    if !untilSpaceIsShort { fixture.node.firstPinned = .max }
+    fixture.step(untilSpaceIsShort ? .capacityMeasured(1) : .unpinned)
     #expect(fixture.node.firstIndex == 41)
   }
 

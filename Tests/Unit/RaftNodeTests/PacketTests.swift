@@ -90,7 +90,8 @@ import Testing
     let outcomes: [RequestOutcome] = [
       .done(position), .unknown, .rejected(.notLeader(hint: nil)), .rejected(.malformed),
       .rejected(.overloaded(waiting: 5, limit: 6, unit: .bytes)), .rejected(.fenced(current: 9)),
-      .rejected(.transferring(to: 3)), .rejected(.noSpace), .rejected(.unexpectedIndex(last: 7)),
+      .rejected(.transferring(to: 3)), .rejected(.noSpace), .rejected(.reclaimingSpace),
+      .rejected(.tooLargeForDisk(bytes: 9, limit: 8)), .rejected(.unexpectedIndex(last: 7)),
     ]
     let proposal = Proposal(id: id, count: 3, bytes: proposedBytes, fence: 5)
     func envelope(_ message: Message) -> Envelope { Envelope(from: 1, to: 2, term: 5, message) }
@@ -131,7 +132,7 @@ import Testing
     builder.append(Bytes("entry").span, kind: kind, term: 0)
     var proposal = Proposal(id: RequestID(rawValue: 1), count: 1, bytes: 0)
     proposal.expectedLastIndex = index
-    proposal.freesSpace = kind == .control
+    (proposal.spaceUse, proposal.stateBytes) = kind == .control ? (.deletion, 0) : (.delivery, 96)
     let request = ProposeRequest(proposal: proposal, boot: Boot(counter: 1, random: 2), sequence: 1)
     let packet = Packet(
       Envelope(from: 1, to: 2, term: 5, .propose(request)),
@@ -144,7 +145,9 @@ import Testing
   func forwardedProposalKeepsConditionAndKind(_ index: LogIndex?, _ kind: EntryKind) throws {
     let proposal = try #require(try forward(kind, ifLastIndexIs: index))
     #expect(proposal.expectedLastIndex == index && proposal.kind == kind)
-    #expect(proposal.freesSpace == (kind == .control))
+    #expect(
+      (proposal.spaceUse, proposal.stateBytes)
+        == (kind == .control ? (.deletion, 0) : (.delivery, 96)))
   }
 
   @Test(arguments: [EntryKind.noop, .configuration, EntryKind(rawValue: 200)])

@@ -144,6 +144,10 @@ public enum RejectionReason: Hashable, Sendable {
   case tooManyEntries(entries: Int, limit: Int)
   /// The disk is full.
   case noSpace
+  /// The proposal will fit once a snapshot, a repack or the cleaner has freed space.
+  case reclaimingSpace
+  /// The proposal exceeds the size, in bytes, for which the disks are large enough.
+  case tooLargeForDisk(bytes: Int, limit: Int)
   /// The proposal is empty, has a negative size or would overflow the log index.
   case malformed
 

@@ -16,10 +16,10 @@ public enum Event: Sendable {
   case stop(HaltReason)
   /// Reports whether the disk has space for more entries.
   case hasSpace(Bool)
-  /// Sets the size in bytes of the largest proposal that this node accepts as the leader, unless
-  /// the proposal frees space. Zero reports a full disk that may still have space for such
-  /// proposals and for elections.
-  case growthLimit(Int)
+  /// Reports how much space the disk has. The leader admits proposals by the members' reports.
+  case space(SpaceReport)
+  /// Reports whether the leader's state machine has failed to move the oldest data that it retains.
+  case cleanerBlocked(Bool)
   /// The state machine has applied all entries through this index.
   ///
   /// `lastDataIndex` is the last application entry among them, including compacted entries. It is
@@ -97,8 +97,9 @@ public struct Proposal: Hashable, Sendable {
   public var expectedLastIndex: LogIndex?
   /// The kind of the entries. Only `data` entries count as application entries.
   public var kind = EntryKind.data
-  /// Whether the entries delete data, so that the leader accepts them while disks are full.
-  public var freesSpace = false
+  package var spaceUse = SpaceUse.growth
+  /// The most that applying the entries adds to the state beyond their own size, in bytes.
+  package var stateBytes = 0
 
   /// Creates a proposal, by default without a fence.
   public init(id: RequestID, count: Int, bytes: Int, fence: Term? = nil) {

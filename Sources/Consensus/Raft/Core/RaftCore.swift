@@ -113,9 +113,10 @@ public struct RaftCore: ~Copyable {
       if !hasSpace, !isHalted, !server.isInstallingSnapshot {
         server.compactUnretained(through: .max)
       }
-    case .growthLimit(let bytes):
-      server.growthLimit = bytes
-      server.fullSince = bytes > 0 ? nil : server.fullSince ?? server.now
+    case .space(let report):
+      server.space = report
+      server.fullSince = report.isFull ? server.fullSince ?? server.now : nil
+    case .cleanerBlocked(let isBlocked): server.isCleanerBlocked = isBlocked
     case .applied(let index, let lastDataIndex):
       server.markApplied(through: index)
       server.appliedDataIndex = lastDataIndex

@@ -64,6 +64,8 @@ public struct RaftOptions: Hashable, Sendable {
   /// The maximum size in bytes of recent entries cached for lagging followers or the local state
   /// machine. Defaults to 16 MiB.
   public var tailBytesMax = 16 << 20
+  /// The size in bytes up to which the driver merges requests into one proposal.
+  package var proposalBatchBytesMax = 1 << 20
   /// The size in bytes to which the cache shrinks once its entries are fully replicated and
   /// applied. Defaults to 1 MiB.
   ///

@@ -30,9 +30,10 @@ struct ServerState: ~Copyable {
   /// False while writes fail for lack of space. The node then does not campaign unless it is the
   /// sole voter.
   var hasSpace = true
-  /// See `Event.growthLimit`.
-  var growthLimit = Int.max
-  /// The time since which `growthLimit` has been zero.
+  /// See `Event.space`.
+  var space = SpaceReport()
+  var isCleanerBlocked = false
+  /// The time since which `space` has been full.
   var fullSince: Duration?
   /// The index of the last application entry, as of the latest `Event.applied`.
   var appliedDataIndex: LogIndex = 0
@@ -300,14 +301,21 @@ struct ServerState: ~Copyable {
     scheduleApply()
   }
 
+  /// The node reports its space again before the applied entries can have changed it by much.
+  var currentSpace: SpaceReport {
+    var report = space
+    report.applied = min(log.applied, log.last.index)
+    return report
+  }
+
   // MARK: Output
 
   /// Sends a message in the current term once both the hard state and `write` are durable.
   mutating func send(_ message: Message, to peer: NodeID, after write: WriteID? = nil) {
     let termWrite = hardStateWrite()
     var envelope = Envelope(from: id, to: peer, term: hardState.term, message)
-    if growthLimit == 0, case .appendReply(var reply) = message {
-      reply.isDiskFull = true
+    if space != SpaceReport(), case .appendReply(var reply) = message {
+      reply.space = currentSpace
       envelope.message = .appendReply(reply)
     }
     effects.append(.send(envelope, after: termWrite.map { max($0, write ?? $0) } ?? write))

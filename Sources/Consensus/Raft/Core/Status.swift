@@ -199,18 +199,10 @@ extension RaftCore {
     }
   }
 
-  /// Whether this node is a leader that rejects growth because of its followers' disks.
-  package var areFollowersFull: Bool {
+  /// Whether this node is a leader whose requests will have to wait unless it moves retained data.
+  package var needsCleaning: Bool {
     switch role {
-    case .leader(let leader): leader.areFollowersFull(server)
-    default: false
-    }
-  }
-
-  /// Whether this node is a leader with a follower that has reported a full disk.
-  package var isAnyFollowerFull: Bool {
-    switch role {
-    case .leader(let leader): leader.isAnyFollowerFull
+    case .leader(let leader): leader.needsCleaning(server)
     default: false
     }
   }

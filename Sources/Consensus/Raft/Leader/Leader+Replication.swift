@@ -201,7 +201,7 @@ extension Leader {
     }
     peers[i].lastContact = server.now
     if let timing = reply.timing { record(timing, from: i, server) }
-    peers[i].isDiskFull = reply.isDiskFull
+    peers[i].space.update(reply.space ?? SpaceReport(), lastIndex: server.log.last.index)
     recordReadAck(i, round: reply.round, &server)
     switch reply.result {
     case .matched(let index): return handleMatch(i, index, &server)

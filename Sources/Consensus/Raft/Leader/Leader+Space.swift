@@ -1,34 +1,63 @@
 import LogFormat
 
-// Admission of proposals and choice of the leader while disks are full.
+// Combines the members' reports of their disk space. `SpaceBudget` has the policy.
 extension Leader {
-  /// Returns whether the leader and a quorum have space for `proposal`.
+  private typealias Admission = SpaceReport.Admission
+
+  /// Returns why the leader or a quorum has no space for `proposal`, or `nil` if they have.
   ///
   /// Entries commit in order, so an entry that no quorum can store would block the deletions after
-  /// it. The leader therefore rejects growth before the followers' writes fail.
-  func hasSpace(for proposal: Proposal, _ server: borrowing ServerState) -> Bool {
-    guard server.hasSpace else { return false }
-    if proposal.freesSpace { return true }
-    guard server.growthLimit > 0, proposal.bytes <= server.growthLimit else { return false }
-    return !areFollowersFull(server)
+  /// it. A member outside of that quorum may run out of space.
+  func spaceRejection(of proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason? {
+    guard server.hasSpace else { return .noSpace }
+    func admission(by ledger: SpaceLedger) -> Admission? {
+      var report = ledger.report
+      guard report.isLimited || report.isFull else { return .accept }
+      if server.isCleanerBlocked, report.needsCleaning { report.promisedBytes = report.freeBytes }
+      let result = report.admission(
+        of: proposal.spaceUse, bytes: proposal.bytes, stateBytes: proposal.stateBytes,
+        pendingBytes: ledger.pendingBytes, batchBytesMax: server.options.proposalBatchBytesMax)
+      // A member does not know its live data until it has applied the log.
+      return result == .accept || report.applied >= noopIndex ? result : nil
+    }
+    let own = admission(by: space) ?? .wait
+    func admission(of id: NodeID) -> Admission? {
+      guard id != server.id else { return own }
+      guard let i = peerIndex(of: id) else { return nil }
+      // A report says nothing about the entries of earlier terms that the member has yet to receive.
+      let isCurrent = peers[i].match >= noopIndex && isResponsive(peers[i], server)
+      let isLimited = space.report.isLimited || peers[i].space.report.isLimited
+      return isCurrent || !isLimited ? admission(by: peers[i].space) : nil
+    }
+    func isAgreed(_ level: Admission) -> Bool {
+      quorum.voteResult { admission(of: $0).map { $0 >= level } } == .won
+    }
+    if own == .accept, isAgreed(.accept) { return nil }
+    let levels = ([own] + peers.compactMap { admission(of: $0.id) }).filter { $0 <= own }
+    switch levels.filter(isAgreed).max() ?? min(own, .wait) {
+    case .accept, .lastResort: return nil
+    case .wait: return .reclaimingSpace
+    case .full: return .noSpace
+    case .tooLarge(let limit): return .tooLargeForDisk(bytes: proposal.bytes, limit: limit)
+    }
   }
 
-  /// Returns whether followers have reported full disks, and no quorum with space remains.
-  func areFollowersFull(_ server: borrowing ServerState) -> Bool {
-    isAnyFollowerFull && !quorumHasSpace(server)
+  /// Returns whether the leader, or a member without which no quorum has space, needs cleaning.
+  func needsCleaning(_ server: borrowing ServerState) -> Bool {
+    server.space.needsCleaning
+      || peers.contains { $0.space.report.needsCleaning && isResponsive($0, server) }
+        && !hasQuorum(server) { !$0.isFull && !$0.needsCleaning }
   }
 
-  var isAnyFollowerFull: Bool { peers.indices.contains { peers[$0].isDiskFull } }
-
-  /// Returns whether the reachable voters with space form a quorum.
-  private func quorumHasSpace(_ server: borrowing ServerState) -> Bool {
+  /// Returns whether the reachable voters whose reports satisfy `condition` form a quorum.
+  private func hasQuorum(_ server: borrowing ServerState, _ condition: (SpaceReport) -> Bool)
+    -> Bool
+  {
     quorum.voteResult { id in
-      id == server.id ? server.growthLimit > 0 : progress(of: id).map { hasSpace($0, server) }
+      id == server.id
+        ? condition(server.space)
+        : progress(of: id).map { isResponsive($0, server) && condition($0.space.report) }
     } == .won
-  }
-
-  private func hasSpace(_ peer: Progress, _ server: borrowing ServerState) -> Bool {
-    !peer.isDiskFull && isResponsive(peer, server)
   }
 
   /// Returns an up-to-date voter that could accept the proposals that this leader has to reject.
@@ -36,11 +65,12 @@ extension Leader {
   /// The leader first waits for two election timeouts, in which a snapshot often frees its space.
   func successorWithSpace(_ server: borrowing ServerState) -> NodeID? {
     guard let since = server.fullSince, server.now - since >= server.electionTimeout * 2,
-      transfer == nil, !hasUnresolvedProposals, quorumHasSpace(server)
+      transfer == nil, !hasUnresolvedProposals, hasQuorum(server, { !$0.isFull })
     else { return nil }
     let last = server.log.last.index
     return peers.first {
-      $0.match == last && configuration.configuration.isVoter($0.id) && hasSpace($0, server)
+      $0.match == last && configuration.configuration.isVoter($0.id) && !$0.space.report.isFull
+        && isResponsive($0, server)
     }?.id
   }
 }

@@ -32,6 +32,8 @@ struct Leader: ~Copyable {
   var resolvedCount = 0
   var uncommittedBytes = 0
   var load = ProposalLoad()
+  /// The leader's own disk space.
+  var space = SpaceLedger()
   var reads = ReadIndexQueue()
   var transfer: LeadershipTransfer?
   /// Whether lease reads are disabled for the rest of the term. This is set when the leader sends
@@ -102,10 +104,10 @@ struct Leader: ~Copyable {
   {
     if let fence = proposal.fence, fence != term { return .fenced(current: term) }
     if let transfer { return .transferring(to: transfer.target) }
-    guard hasSpace(for: proposal, server) else { return .noSpace }
     guard proposal.count > 0, proposal.bytes >= 0,
       UInt64(proposal.count) < Layout.indexMax - server.log.last.index
     else { return .malformed }
+    if let reason = spaceRejection(of: proposal, server) { return reason }
     if let expected = proposal.expectedLastIndex {
       // The core does not know the kinds of the entries of earlier terms until they are applied.
       guard lastDataIndex != nil || server.log.applied >= noopIndex else { return .leaderNotReady }
@@ -125,6 +127,7 @@ struct Leader: ~Copyable {
   mutating func propose(
     _ proposal: Proposal, by proposer: Proposer, _ server: inout ServerState
   ) {
+    space.update(server.currentSpace, lastIndex: server.log.last.index)
     if let reason = rejectionReason(for: proposal, server) {
       proposer.resolve(.rejected(reason), &server)
       return
@@ -134,6 +137,8 @@ struct Leader: ~Copyable {
     uncommittedBytes += proposal.bytes
     if proposal.kind == .data { lastDataIndex = last }
     load.add(proposal, at: server.now)
+    space.reserve(proposal)
+    for i in peers.indices { peers[i].space.reserve(proposal) }
     append(proposal.count, bytes: proposal.bytes, from: proposer.origin, &server)
     replicateAll(&server)
   }

@@ -50,8 +50,7 @@ struct Progress {
   var sentCommit: LogIndex = 0
   /// Tracks a joining member's progress toward promotion.
   var promotion: PromotionRounds?
-  /// Whether the follower's latest reply reported a full disk.
-  var isDiskFull = false
+  var space = SpaceLedger()
   /// The time at which the follower last made progress with a file transfer or with the entries
   /// after it. It is `nil` once the follower has all committed entries.
   var lastTransferProgress: Duration?

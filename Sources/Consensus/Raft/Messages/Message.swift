@@ -214,8 +214,8 @@ public struct AppendReply: Hashable, Sendable {
   public var round: UInt64
   /// The measurements, if the request was a periodic heartbeat and this reply was sent at once.
   public var timing: HeartbeatTiming?
-  /// Whether the follower's disk is full. See `Event.growthLimit`.
-  public var isDiskFull = false
+  /// The follower's disk space, unless that is unlimited.
+  package var space: SpaceReport?
 
   /// Creates a reply.
   public init(

@@ -12,6 +12,7 @@ import Raft
 package struct NewLog: ~Copyable {
   /// The number of bytes that are queued before a sync.
   private static let pendingBytesMax = 8 << 20
+  private static let batchBytesMax = 480 << 10
 
   private let directory: any StorageDirectory
   private let compression: Compression
@@ -22,6 +23,7 @@ package struct NewLog: ~Copyable {
   private var engine: LogEngine
   private var driver: SynchronousDriver
   private var pendingBytes = 0
+  private var batch: (entries: [Entry], bytes: Int) = ([], 0)
   /// The last time in the copied log.
   private var time: LogTime
 
@@ -37,15 +39,16 @@ package struct NewLog: ~Copyable {
   ///   - ancestor: For a quorum recovery, the group ID of the old log and the last entry to copy.
   ///   - node: The only member of the new cluster and its cluster name, or `nil` for a standalone
   ///     log.
+  ///   - dataBytes: The approximate size of the entries. The future quota is unknown, so this
+  ///     determines the size of the segments.
   ///   - options: The options for the new log.
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings.
   package init(
     in directory: any StorageDirectory, after boundary: LogPosition, time: LogTime?, term: Term,
     recovering ancestor: (group: UID, lastIndex: LogIndex)?,
-    as node: (id: NodeID, address: String, clusterName: ClusterName?)?, options: EngineOptions,
-    seed: UInt64,
-    reporter: StorageReporter
+    as node: (id: NodeID, address: String, clusterName: ClusterName?)?, dataBytes: Int,
+    options: EngineOptions, seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
     var random = SplitMix64(seed: seed)
     let incarnation = UID(using: &random)
@@ -57,6 +60,7 @@ package struct NewLog: ~Copyable {
       clusterName: node?.clusterName, isMember: node != nil,
       seed: random.next(), reporter: reporter)
     var engine = LogEngine(plan.opened, options: options, seed: random.next())
+    engine.limitSegments(toBytes: SpaceBudget.stepBytes(of: dataBytes, atLeast: 0))
     var driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)
     if node != nil {
       let ticket = try engine.save(HardState(term: term + 1))
@@ -82,11 +86,26 @@ package struct NewLog: ~Copyable {
     for warning in engine.drainWarnings() { reporter.report(warning: warning) }
   }
 
-  /// Appends the entries as one batch.
+  /// Appends entries, in batches that are dense, and small enough for a cleaner on a small disk.
   package mutating func append(_ entries: [Entry]) throws {
+    for entry in entries {
+      if let first = batch.entries.first,
+        batch.bytes + entry.payload.count > Self.batchBytesMax || entry.time < time
+          || !BatchBuilder.spans(first, entry)
+      {
+        try appendBatch()
+      }
+      batch.entries.append(entry)
+      batch.bytes += entry.payload.count + Layout.tableRow
+      time = entry.time
+    }
+  }
+
+  private mutating func appendBatch() throws {
+    let entries = exchange(&self.batch, with: ([], 0)).entries
+    guard !entries.isEmpty else { return }
     let batch = try Batch(encoding: entries, group: group, compression: compression)
     let ticket = try engine.append(batch, from: entries[0].index)
-    time = batch.header.lastTime
     pendingBytes += batch.bytes.count + Layout.page
     guard pendingBytes >= Self.pendingBytesMax else { return }
     pendingBytes = 0
@@ -96,6 +115,7 @@ package struct NewLog: ~Copyable {
   /// Syncs and closes the log. For a cluster, it first appends the new configuration and
   /// `command`. As the only voter, the node will commit them and with them all earlier entries.
   package mutating func close(appending command: Bytes? = nil) throws {
+    try appendBatch()
     if let member {
       let index = engine.lastIndex + 1
       let members = try Configuration([member]).encoded
@@ -106,6 +126,7 @@ package struct NewLog: ~Copyable {
         try append([Entry(index: index + 1, term: term, time: time, payload: command)])
       }
     }
+    try appendBatch()
     let ticket = try engine.close()
     try driver.run(&engine, untilDurable: ticket)
   }

@@ -6,8 +6,8 @@ package import LogFormat
 /// entries after the fallback snapshot, and those that the policy keeps for lagging followers. A
 /// node gives up the whole reserve if its disk is nearly full, and the fallback if it is idle and
 /// the state machine has released whole segments. Compaction also waits for local readers, for
-/// followers that are catching up and for the archive, but corrupt entries that a peer has already
-/// compacted wait only for readers.
+/// followers that are catching up and for the archive, as long as their entries fit in the
+/// `SpaceBudget`. Corrupt entries that a peer has already compacted wait only for readers.
 ///
 /// The core has the last word. It never compacts past the newest snapshot or the applied index, and
 /// while writes fail for lack of space, it compacts up to the boundary without waiting for anyone.

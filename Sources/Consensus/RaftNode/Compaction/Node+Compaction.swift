@@ -46,7 +46,7 @@ extension Node {
       firstIndex: core.terms.firstIndex, segments: engine.manifest.segments)
     limits.retention = boundary
     limits.policy = policyLimit(forSnapshotAt: index)
-    limits.pins = firstPinned - 1
+    limits.pins = firstPinned < .max && canHold(from: firstPinned) ? firstPinned - 1 : .max
     limits.catchUp = sender.compactionLimit
     limits.archive = archiveLimit
     return limits
@@ -66,10 +66,12 @@ extension Node {
   /// The last archived index, or `LogIndex.max` if the later entries take too much space.
   private var archiveLimit: LogIndex {
     let first = archiveHold.firstIndex
-    guard first < .max, !isDiskFull, unarchivedBytes <= archiveHold.bytesMax,
-      spareSpace.fits(logBytes: engine.bytes(after: first - 1), snapshotBytes: 0)
-    else { return .max }
-    return first - 1
+    let isHeld = first < .max && unarchivedBytes <= archiveHold.bytesMax && canHold(from: first)
+    return isHeld ? first - 1 : .max
+  }
+
+  private func canHold(from index: LogIndex) -> Bool {
+    space.fits(logBytes: engine.bytes(after: index - 1))
   }
 
   var hasRetainedEntries: Bool { retention.hasEntries(in: core) }

@@ -9,16 +9,25 @@ struct Retention {
   /// The first index that the state machine retains, as it last reported or as its snapshot says.
   private(set) var firstIndex: LogIndex?
   /// See `NodeEvent.applied`.
-  private(set) var snapshotBytesEstimate: Int?
+  private(set) var liveData: LiveData?
+  /// Whether the state machine has reported since it was started or restored.
+  private(set) var isReported = false
+  /// The value of `LiveData.snapshotBytes` for the newest snapshot, or 0 if it is unknown.
+  private(set) var snapshotEstimate = 0
+  private var capturedEstimate = 0
   /// The last applied index at which `firstIndex` was set.
   private var lastRetainingIndex: LogIndex = 0
 
-  mutating func didApply(through index: LogIndex, firstRetained: LogIndex?, snapshotBytes: Int?) {
+  mutating func didApply(through index: LogIndex, firstRetained: LogIndex?, liveData: LiveData?) {
     if firstRetained != nil || firstIndex != nil { lastRetainingIndex = index }
-    (firstIndex, snapshotBytesEstimate) = (firstRetained, snapshotBytes)
+    (firstIndex, self.liveData, isReported) = (firstRetained, liveData, true)
   }
 
+  mutating func didCapture() { capturedEstimate = liveData?.snapshotBytes ?? 0 }
+  mutating func didPublish() { snapshotEstimate = capturedEstimate }
+
   mutating func didRestore(from snapshot: SnapshotInfo) {
+    (liveData, isReported, snapshotEstimate, capturedEstimate) = (nil, false, 0, 0)
     guard snapshot.boundary != snapshot.position else { return }
     (firstIndex, lastRetainingIndex) = (snapshot.boundary.index + 1, snapshot.position.index)
   }

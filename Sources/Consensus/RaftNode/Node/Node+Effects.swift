@@ -176,9 +176,9 @@ extension Node {
         at: 1, term: 0, time: .epoch, group: group, engine.options.compression)
       effect = .send(Packet(envelope, batches: [batch]))
     case .chunk(let chunk):
+      let growth = (nextSnapshotBytes ?? 0) - (snapshots.newest?.bytes ?? 0)
       switch sender.decide(
-        on: chunk, growthBytes: snapshotGrowthBytes, corruptSnapshot: repairer.corruptSnapshot,
-        state)
+        on: chunk, growthBytes: growth, corruptSnapshot: repairer.corruptSnapshot, state)
       {
       case .send(let file): effect = .sendChunk(envelope, of: file)
       case .unavailable: return deferredEvents.append(.fileUnavailable(chunk.file.uid))
@@ -280,7 +280,7 @@ extension Node {
           ? engine.bytes(after: last) - engine.bytes(after: applied) : nil,
         lastSnapshotBytes: newest?.bytes ?? 0, retainsEntries: retention.firstIndex != nil,
         reclaimsSpace: reclaimsSpace,
-        isUrgent: space.needsSnapshot || sender.needsFreshSnapshot, at: now)
+        isUrgent: budget.needsSnapshot || sender.needsFreshSnapshot, at: now)
     else { return }
     state.effects.append(.captureSnapshot)
   }
@@ -289,8 +289,10 @@ extension Node {
   /// were waiting for it.
   mutating func didPublishLocalSnapshot(_ info: SnapshotInfo) {
     schedule.didPublish()
+    retention.didPublish()
+    measureSpace()
     repairer.didPublish(info)
-    sender.updateHold(within: spareSpace, bytesKept: schedule.policy.bytesKept, &state)
+    sender.updateHold(within: space, bytesKept: schedule.policy.bytesKept, &state)
     compact(after: info)
     if let stale = sender.didPublish(info) { step(.fileUnavailable(stale)) }
     state.removeObsoleteSnapshots()
@@ -322,6 +324,7 @@ extension Node {
         position: position, configuration: configuration, uid: header.uid, bytes: 0,
         boundary: header.boundary, time: header.time))
     schedule.didCapture()
+    retention.didCapture()
     makeSpaceForSnapshot()
     state.effects.append(.saveSnapshot(header))
   }

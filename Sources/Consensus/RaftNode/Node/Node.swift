@@ -195,14 +195,20 @@ package struct Node: ~Copyable {
     case .capacityMeasured(let bytes):
       space.capacity = bytes
       checkSpace()
-    case .applied(let index, let firstRetained, let lastDataIndex, let snapshotBytes):
-      retention.didApply(through: index, firstRetained: firstRetained, snapshotBytes: snapshotBytes)
+    case .applied(let index, let firstRetained, let lastDataIndex, let liveData):
+      let growth = (liveData?.snapshotBytes ?? 0) - (retention.liveData?.snapshotBytes ?? 0)
+      // The first report after a start or an installation replaces a guess.
+      let isFirst = !retention.isReported
+      retention.didApply(through: index, firstRetained: firstRetained, liveData: liveData)
+      space.bytesUntilCheck = isFirst ? 0 : space.bytesUntilCheck - 2 * abs(growth)
       state.applied = max(applied, index)
       // Automatic snapshots will compact the entries that the state machine does not retain.
       let released = schedule.policy.isAutomatic ? max(firstRetained ?? .max, 1) - 1 : 0
       state.engine.limitRepacking(through: min(index, core.commitIndex), released: released)
       step(.applied(index, lastDataIndex: lastDataIndex))
       takeSnapshotIfDue()
+    case .cleanerBlocked(let isBlocked): step(.cleanerBlocked(isBlocked))
+    case .captureFailed: schedule.didFail(at: now)
     case .unpinned:
       guard core.roleKind != .halted else { break }
       compact(on: .unpinned)
@@ -364,11 +370,12 @@ package struct Node: ~Copyable {
   }
 
   /// Returns the reason to reject an empty or oversized proposal, or `nil` if it is acceptable.
-  package static func rejectionReason(for payloads: [Bytes], isCopy: Bool, entryBytesMax: Int)
+  package static func rejectionReason(for payloads: [Bytes], _ use: SpaceUse, entryBytesMax: Int)
     -> RejectionReason?
   {
     if payloads.isEmpty { return .malformed }
-    if !isCopy, let oversized = payloads.first(where: { $0.count > entryBytesMax }) {
+    // The limit may have been higher when the data that the cleaner moves was accepted.
+    if use != .cleaning, let oversized = payloads.first(where: { $0.count > entryBytesMax }) {
       return .tooLarge(bytes: oversized.count, limit: entryBytesMax)
     }
     // A proposal must fit in one batch, and in one message if it is forwarded to the leader.
@@ -384,7 +391,7 @@ package struct Node: ~Copyable {
   ) {
     let entries = PayloadBatch(payloads, kind: options.kind)
     if let reason = Self.rejectionReason(
-      for: payloads, isCopy: options.isCopy, entryBytesMax: engine.options.entryBytesMax)
+      for: payloads, options.spaceUse, entryBytesMax: engine.options.entryBytesMax)
     {
       state.effects.append(.resolve(id, .rejected(reason)))
       return
@@ -393,7 +400,7 @@ package struct Node: ~Copyable {
       id: id, count: payloads.count, bytes: entries.bytes, fence: options.fence)
     proposal.expectedLastIndex = options.expectedLastIndex
     proposal.kind = options.kind
-    proposal.freesSpace = options.freesSpace
+    (proposal.spaceUse, proposal.stateBytes) = (options.spaceUse, options.stateBytes)
     step(.propose(proposal), with: .entries(entries))
   }
 

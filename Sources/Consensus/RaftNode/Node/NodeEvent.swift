@@ -41,11 +41,15 @@ package enum NodeEvent: Sendable {
   /// The state machine has applied all entries through this index.
   ///
   /// `firstRetained` is the first index that the log must keep, or `nil` if the state machine
-  /// retains no entries. See `Event.applied` for `lastDataIndex`. A state machine that relocates
-  /// retained data sets `snapshotBytes` to the approximate size of its next snapshot.
+  /// retains no entries. See `Event.applied` for `lastDataIndex`. Only a state machine that
+  /// moves retained data has `liveData`.
   case applied(
-    LogIndex, firstRetained: LogIndex? = nil, lastDataIndex: LogIndex = 0, snapshotBytes: Int? = nil
+    LogIndex, firstRetained: LogIndex? = nil, lastDataIndex: LogIndex = 0, liveData: LiveData? = nil
   )
+  /// See `Event.cleanerBlocked`.
+  case cleanerBlocked(Bool)
+  /// The state machine could not capture its state for a snapshot.
+  case captureFailed
   /// The driver has raised `Node.firstPinned` or the index of `Node.archiveHold`.
   case unpinned
   /// The state machine failed to apply an entry or to restore a snapshot.

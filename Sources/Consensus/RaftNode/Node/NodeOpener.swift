@@ -109,6 +109,7 @@ package struct OpenedNode: ~Copyable {
     recovered.commitHint = engine.commitHint
     recovered.unknownConfigurations = unknownConfigurations
     var raft = options.raft
+    raft.proposalBatchBytesMax = engine.options.batchBytesMax
     // Limit the size of received segments, so that the rest of the log still fits in the quota.
     if let quota = engine.options.bytesMax {
       raft.segmentBytesMax = min(raft.segmentBytesMax, quota / 4)

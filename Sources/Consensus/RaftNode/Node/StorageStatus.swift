@@ -38,13 +38,21 @@ public struct StorageStatus: Hashable, Sendable {
   public var isBlockedOnRepair = false
   /// Whether the disk or the quota is full, so that this node has space only for deletions.
   public var isDiskFull = false
+  /// The space that the node may use, in bytes: its quota, or its files and the free space of the
+  /// disk, whichever leaves less. It is `nil` if neither is limited.
+  public var capacityBytes: Int?
+  /// The part of the capacity that the node cannot reclaim, in bytes. On a disk, it includes two
+  /// snapshots.
+  public var liveBytes = 0
+  /// The value of `liveBytes` above which the disk counts as full, or `nil` without a capacity.
+  public var thresholdBytes: Int?
   /// The progress of continuous archiving, or `nil` if the node has no archive.
   public var archive: ArchiveStatus?
 }
 
 extension Node {
   package var storage: StorageStatus {
-    let segments = engine.manifest.segments
+    let (segments, isLimited) = (engine.manifest.segments, budget.report.isLimited)
     return StorageStatus(
       segments: segments.enumerated().map { i, segment in
         let next = i + 1 < segments.count ? segments[i + 1].firstIndex : engine.lastIndex + 1
@@ -56,7 +64,8 @@ extension Node {
       bytes: engine.diskBytes, syncs: engine.syncCount, paddingBytes: engine.paddingBytes,
       repackedBytes: engine.repackedBytes,
       isBlockedOnRepair: hasUnknownConfiguration || repairer.hasCorruptEntries(after: applied),
-      isDiskFull: isDiskFull)
+      isDiskFull: isDiskFull, capacityBytes: isLimited ? budget.capacity : nil,
+      liveBytes: budget.liveBytes, thresholdBytes: isLimited ? budget.thresholdBytes : nil)
   }
 
   /// Returns whether the data affected by a recovery finding still awaits verification or

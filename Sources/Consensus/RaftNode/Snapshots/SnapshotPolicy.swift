@@ -80,10 +80,12 @@ public struct SnapshotPolicy: Hashable, Sendable {
 struct SnapshotSchedule {
   let policy: SnapshotPolicy
   /// The growth of the log since the newest published snapshot.
-  private(set) var bytesSinceSnapshot: Int
+  private var bytesSinceSnapshot: Int
   /// The growth of the log since the state was captured for the next snapshot.
   private var bytesSinceCapture = 0
   private var notBefore = Duration.zero
+  /// Whether the last attempt has failed.
+  private(set) var hasFailed = false
   /// The backoff to apply after the next failure.
   private var backoff: Duration
   private static let backoffMax = Duration.seconds(600)
@@ -113,7 +115,7 @@ struct SnapshotSchedule {
 
   mutating func didPublish() {
     bytesSinceSnapshot = bytesSinceCapture
-    notBefore = .zero
+    (notBefore, hasFailed) = (.zero, false)
     lastAttempt = nil
     backoff = policy.retryInterval
   }
@@ -121,7 +123,7 @@ struct SnapshotSchedule {
   /// Delays the next snapshot after a failure. The delay grows exponentially, because on a nearly
   /// full disk each attempt writes a lot of data before it fails.
   mutating func didFail(at now: Duration) {
-    notBefore = now + backoff
+    (notBefore, hasFailed) = (now + backoff, true)
     lastAttempt?.time = now
     backoff = min(backoff * 2, Self.backoffMax)
   }

@@ -1,231 +1,210 @@
-import LogFormat
+package import LogFormat
 import LogStorage
 import Raft
 
 /// A node's view of its disk space, as of the last `Node.checkSpace`.
-///
-/// A deletion is an entry, and its space returns only after a snapshot. The node therefore reports
-/// a full disk, and rejects growth, while it still has space for both. `DiskFullState` handles the
-/// writes that fail nevertheless.
 struct SpaceState {
   /// The last result of `StorageDirectory.measureCapacity`, unless `assumeNoFreeSpace` lowered it.
   var capacity: Int?
-  /// Whether a budget is exhausted.
-  fileprivate var isOverBudget = false
-  /// Whether the node gives up the fallback snapshot and the entries for lagging followers.
-  fileprivate(set) var isNearlyFull = false
-  /// Whether a snapshot must free space before the policy calls for one.
-  fileprivate(set) var needsSnapshot = false
-  /// Whether the headroom stays released until the disk is no longer full.
+  fileprivate(set) var budget = SpaceBudget(SpaceBudget.Usage())
+  /// The size of the entries after the boundary of the newest snapshot.
+  fileprivate var neededLogBytes = 0
+  /// The last report that the core has received.
+  fileprivate var report = SpaceReport()
+  /// Whether the headroom stays released until there is enough space for it.
   var isHeadroomReleased = false
-  /// The last value of `Event.growthLimit`. No proposal exceeds the initial value.
-  fileprivate var growthLimit = Layout.entryBytesMax
-  /// The growth of the log after which the next check is due. A check is due at once if this is not
-  /// positive.
+  fileprivate var checkedAppendedBytes = 0
+  /// The growth after which the next check is due. A check is due at once if this is not positive.
   var bytesUntilCheck = 0
   /// The time of the next check, if the node is waiting for space or for a follower.
   fileprivate(set) var deadline: Duration?
 
-  fileprivate static let checkInterval = Duration.milliseconds(200)
+  /// Returns whether the node can keep the last `logBytes` of its log, and older snapshots.
+  func fits(logBytes: Int = 0, snapshotBytes: Int = 0) -> Bool {
+    let held = heldBytes(of: logBytes)
+    return held + snapshotBytes == 0 || budget.fits(logBytes: held, snapshotBytes: snapshotBytes)
+  }
+
+  /// Returns the part of the last `logBytes` of the log that the node does not need itself.
+  func heldBytes(of logBytes: Int) -> Int { max(logBytes - neededLogBytes, 0) }
 }
 
+// Measures the node for its `SpaceBudget`, and carries out the decisions. `DiskFullState` handles
+// the writes that fail nevertheless.
 extension Node {
+  package var budget: SpaceBudget { space.budget }
   /// Whether the node rejects growth for lack of disk space or quota.
-  package var isDiskFull: Bool { space.isOverBudget || diskFull != nil }
-
-  /// The free space above which the exact capacity of the disk makes no difference.
-  package var freeBytesThreshold: Int { 2 * diskBudget.used + 1 << 30 }
-
-  /// Whether the node is short of space, so that snapshots must not be throttled.
+  package var isDiskFull: Bool { budget.report.isFull || diskFull != nil }
+  /// Whether the node is short of space, so that snapshots and uploads must not be delayed.
   package var isLowOnSpace: Bool {
-    space.isNearlyFull || space.needsSnapshot || sender.needsFreshSnapshot
-      || engine.options.bytesMax.map { engine.diskBytes > $0 / 4 * 3 } ?? false
+    budget.isShort || budget.needsSnapshot || sender.needsFreshSnapshot || !allFilesFit
   }
-
-  // MARK: Budgets
-
-  /// The size of the entries that the newest snapshot does not make redundant.
-  private var liveLogBytes: Int { engine.bytes(after: snapshots.newest?.boundary.index ?? 0) }
-
-  /// The size of the segments that the state machine has released since the newest snapshot.
-  private var releasedLogBytes: Int { liveLogBytes - engine.bytes(after: releasedIndex) }
-
-  /// The amount by which the next snapshot may exceed the newest one.
-  ///
-  /// Entries that the state machine retains stay in the log, so the growth of the log is only an
-  /// upper bound for such a state machine. It counts as constant in size unless it has an estimate.
-  var snapshotGrowthBytes: Int {
-    guard schedule.policy.isAutomatic else { return 0 }
-    if hasRetainedEntries, let estimate = retention.snapshotBytesEstimate {
-      return max(0, min(estimate - (snapshots.newest?.bytes ?? 0), schedule.bytesSinceSnapshot))
-    }
-    guard retention.firstIndex == nil else { return 0 }
-    // The schedule misses the entries that were unapplied when the snapshot was captured. The log
-    // counts those, but its first segment may also contain entries that the snapshot covers.
-    let last = snapshots.newest?.position.index ?? 0
-    let first = engine.manifest.segments.last { $0.firstIndex <= last + 1 }
-    let laterSegments = first?.end.map { engine.bytes(after: $0.index) } ?? 0
-    let unwritten = engine.unwrittenBytes
-    return min(
-      max(schedule.bytesSinceSnapshot, laterSegments + unwritten), liveLogBytes + unwritten)
-  }
-
-  /// False if the state is small and all entries since the last boundary are still retained.
-  private var snapshotMayFreeSpace: Bool {
-    guard let firstRetained = retention.firstIndex, let newest = snapshots.newest else {
-      return true
-    }
-    return firstRetained > newest.boundary.index + 1
-      || newest.bytes > engine.options.initialSegmentBytes
-  }
-
-  private var headroomBytes: Int {
-    let (quota, capacity) = (engine.options.bytesMax ?? .max, space.capacity ?? .max)
-    return min(3 * engine.options.reserveBytes, quota / 16, capacity / 4)
-  }
-
-  /// The space that the log needs in addition to its entries, including one new segment.
-  private var logOverheadBytes: Int {
-    engine.overheadBytes + headroomBytes
-      + min(engine.options.initialSegmentBytes, engine.options.segmentBytes)
-  }
-
-  /// Returns the space for a second copy of one segment, and of the data at the start of the next.
-  private func relocationReserve(of limit: Int) -> Int {
-    guard retention.firstIndex != nil, retention.snapshotBytesEstimate != nil else { return 0 }
-    let segment = max(limit / 16, engine.options.initialSegmentBytes)
-    return min(segment, engine.options.segmentBytes) + min(1 << 20, limit / 32)
-  }
-
-  var quotaBudget: SpaceBudget {
-    let limit = engine.options.bytesMax ?? .max
-    return SpaceBudget(
-      limit: limit, needed: logOverheadBytes + liveLogBytes,
-      used: logOverheadBytes + engine.bytes(after: 0),
-      relocationReserve: relocationReserve(of: limit))
-  }
-
-  var diskBudget: SpaceBudget {
-    let limit = space.capacity ?? .max
-    let (newest, growth) = (snapshots.newest?.bytes ?? 0, snapshotGrowthBytes)
-    let next = schedule.policy.isAutomatic ? newest + growth : 0
-    // If the log is retained, the next snapshot may free nothing, and another one must still fit.
-    let current = retention.firstIndex == nil ? newest : newest + growth
-    return SpaceBudget(
-      limit: limit, needed: logOverheadBytes + liveLogBytes + current + next,
-      used: fileBytes + next,
-      relocationReserve: relocationReserve(of: limit))
-  }
-
+  /// See `RaftCore.needsCleaning`.
+  package var needsCleaning: Bool { core.needsCleaning }
   /// The estimated size of the log and the published snapshots.
-  private var fileBytes: Int { engine.diskBytes + (snapshots.newest?.bytes ?? 0) * snapshots.count }
+  package var fileBytes: Int { engine.diskBytes + newestSnapshotBytes * snapshots.count }
 
-  var spareSpace: SpareSpace {
-    let (quota, disk) = (quotaBudget, diskBudget)
-    return SpareSpace(
-      liveLogBytes: liveLogBytes,
-      logBytesMax: quota.limit - quota.margin / 4 - engine.overheadBytes,
-      diskBytes: disk.available - disk.margin)
+  private var newestSnapshotBytes: Int { snapshots.newest?.bytes ?? 0 }
+
+  /// Whether there is space for the preallocated files, the fallback snapshot and the compacted log.
+  private var allFilesFit: Bool {
+    space.fits(
+      logBytes: engine.diskBytes - engine.overheadBytes,
+      snapshotBytes: newestSnapshotBytes * max(snapshots.count - 1, 0))
+  }
+
+  // MARK: Measuring
+
+  /// An upper bound on the size of the next snapshot, or `nil` if snapshots are not automatic.
+  ///
+  /// Retained entries stay in the log, so a state that has them and no `LiveData` counts as constant.
+  var nextSnapshotBytes: Int? {
+    guard schedule.policy.isAutomatic else { return nil }
+    let (newest, index) = (newestSnapshotBytes, snapshotIndex ?? 0)
+    guard let estimate = retention.liveData?.snapshotBytes else {
+      return newest + (retention.firstIndex == nil ? engine.entryBytes(after: index) : 0)
+    }
+    // The leader has reserved space for the unapplied entries, unless this node lags by segments.
+    let next = engine.manifest.segments.last { $0.firstIndex <= applied }?.end?.index
+    let unapplied = next.map(engine.entryBytes) ?? 0
+    guard applied > index else { return newest + unapplied }
+    let growth = engine.entryBytes(after: index) + max(estimate - retention.snapshotEstimate, 0)
+    return min(newest + growth, estimate + Layout.page + unapplied)
+  }
+
+  private func measureSegments() -> [SpaceBudget.Segment] {
+    let (boundary, released) = (snapshots.newest?.boundary.index ?? 0, releasedIndex)
+    let retainsAll = retention.firstIndex != nil && retention.liveData == nil
+    var (extents, overhang, extentBytes) = ((retention.liveData?.extents ?? [])[...], 0, 0)
+    var segments: [SpaceBudget.Segment] = []
+    for record in engine.manifest.segments where record.end?.index ?? .max > boundary {
+      let (last, density) = (record.end?.index ?? engine.writtenIndex, engine.density(of: record))
+      let state: SpaceBudget.Segment.State =
+        record.firstIndex > applied && !retainsAll
+        ? .unapplied : last <= released || retention.firstIndex == nil ? .released : .retained
+      var segment = SpaceBudget.Segment(state, bytes: density.fileBytes)
+      if state == .retained {
+        if record.end != nil, engine.isRepacking { segment.paddingBytes = density.paddingBytes }
+        while let extent = extents.first, extent.firstIndex <= last {
+          (extents, extentBytes) = (extents.dropFirst(), extent.bytes)
+          overhang += extentBytes
+          segment.extentBytes = max(segment.extentBytes, extentBytes)
+        }
+        // The records that the segment cannot hold belong to an extent that continues in the next.
+        segment.entryBytes = density.entryBytes
+        segment.recordBytes = min(overhang, density.entryBytes)
+        overhang = min(overhang - segment.recordBytes, extentBytes)
+      }
+      segments.append(segment)
+    }
+    return segments + [.init(retainsAll ? .retained : .unapplied, bytes: engine.unwrittenBytes)]
   }
 
   // MARK: Checks
 
-  /// Compares the budgets with their limits, tells the core whether the log may grow, and frees
-  /// space if necessary.
-  mutating func checkSpace() {
-    let (quota, disk) = (quotaBudget, diskBudget)
-    space.bytesUntilCheck = max(1, min(quota.margin, disk.margin) / 4)
-    space.deadline = nil
-    guard core.roleKind != .halted else { return }
-    updateIsOverBudget(quota: quota, disk: disk)
-    updateGrowthLimit(quota: quota, disk: disk)
-    space.isNearlyFull = isDiskFull || quota.isNearlyFull || disk.isNearlyFull
-    updateNeedsSnapshot(quota: quota, disk: disk)
-    limitPreallocation(quota: quota, disk: disk)
-    reclaimSpace()
-    if isDiskFull || sender.isHolding { space.deadline = now + SpaceState.checkInterval }
-  }
-
-  private mutating func updateIsOverBudget(quota: SpaceBudget, disk: SpaceBudget) {
-    let wasFull = space.isOverBudget
-    let isQuotaFull = quota.isFull(wasFull: wasFull)
-    space.isOverBudget = isQuotaFull || disk.isFull(wasFull: wasFull)
-    if space.isOverBudget, !wasFull, diskFull == nil {
-      state.report(
-        .diskFull(Self.error(exhausting: isQuotaFull ? quota : disk, isQuota: isQuotaFull)))
-    }
-  }
-
-  /// Tells the core the size of the largest proposal that fits.
-  private mutating func updateGrowthLimit(quota: SpaceBudget, disk: SpaceBudget) {
-    // On the disk, an entry also needs space in the next snapshot.
-    let available = min(quota.available, disk.available / 2)
-    var limit = 0
-    if !isDiskFull {
-      // The limit applies to each proposal, so it excludes the growth until the next check.
-      space.bytesUntilCheck = max(1, min(space.bytesUntilCheck, available / 8))
-      limit = max(1, min(available - space.bytesUntilCheck, Layout.entryBytesMax))
-    }
-    guard limit != space.growthLimit else { return }
-    if space.growthLimit == 0 { state.report(.diskSpaceAvailable) }
-    space.growthLimit = limit
-    step(.growthLimit(limit))
-  }
-
-  /// Calls for a snapshot when half of the available space is used, so that a state that does not
-  /// grow never fills the disk.
-  private mutating func updateNeedsSnapshot(quota: SpaceBudget, disk: SpaceBudget) {
-    let slack = min(quota.available - quota.margin, disk.available - disk.margin)
+  /// Computes the budget.
+  @discardableResult
+  mutating func measureSpace() -> SpaceBudget.Usage {
+    var usage = SpaceBudget.Usage()
+    (usage.quota, usage.capacity) = (engine.options.bytesMax, space.capacity)
+    usage.overheadBytes = engine.overheadBytes
+    usage.stepBytesMin = min(engine.options.initialSegmentBytes, engine.options.segmentBytes)
+    usage.segments = measureSegments()
+    (usage.snapshotBytes, usage.nextSnapshotBytes) = (newestSnapshotBytes, nextSnapshotBytes)
     // A snapshot during the replay at startup could miss the deletions at the end of the log.
-    let hasReplayed = applied >= min(core.commitIndex, recoveredLastIndex)
-    let isHalfUsed =
-      hasRetainedEntries ? releasedLogBytes > max(slack, 0) : snapshotGrowthBytes > slack
-    space.needsSnapshot = hasReplayed && (isDiskFull && snapshotMayFreeSpace || isHalfUsed)
+    usage.hasNewState =
+      applied > snapshotIndex ?? 0 && applied >= min(core.commitIndex, recoveredLastIndex)
+    (usage.hasSnapshotFailed, usage.wasFull) = (schedule.hasFailed, budget.report.isFull)
+    usage.hasCleaner = retention.liveData != nil
+    space.budget = SpaceBudget(usage)
+    space.neededLogBytes = usage.segments.reduce(0) { $0 + $1.bytes }
+    return usage
   }
 
-  /// Sets the sizes of the headroom and of new segments.
-  private mutating func limitPreallocation(quota: SpaceBudget, disk: SpaceBudget) {
-    if !isDiskFull, !snapshots.isTaking { space.isHeadroomReleased = false }
-    if space.capacity != nil {
-      state.engine.setHeadroom(
-        bytes: space.isHeadroomReleased || quota.isNearlyFull ? 0 : headroomBytes)
+  /// Computes the budget, reports it to the core, and frees space if necessary.
+  mutating func checkSpace() {
+    let usage = measureSpace()
+    (space.bytesUntilCheck, space.deadline) = (budget.toleranceBytes, nil)
+    guard core.roleKind != .halted else { return }
+    reportSpace()
+    limitEngine(usage)
+    reclaimSpace()
+    if budget.isShort || sender.isHolding { space.deadline = now + .milliseconds(100) }
+  }
+
+  private mutating func reportSpace() {
+    var report = budget.report.isLimited ? budget.report : SpaceReport()
+    if diskFull != nil { (report.isFull, report.freeBytes) = (true, min(report.freeBytes, 0)) }
+    let previous = exchange(&space.report, with: report)
+    guard report != previous else { return }
+    if previous.isFull, !report.isFull { state.report(.diskSpaceAvailable) }
+    if report.isFull, !previous.isFull, diskFull == nil {
+      let (code, limit, remedy): (LogError.Code, _, _) =
+        budget.isQuotaLower
+        ? (.quotaExceeded, "quota", "raise the quota") : (.diskFull, "disk", "add space")
+      let message =
+        "the live data takes \(budget.liveBytes) bytes, and the threshold of a \(limit) with "
+        + "\(budget.capacity) bytes is \(budget.thresholdBytes); delete data or \(remedy)"
+      state.report(.diskFull(LogError(code, message)))
+    }
+    step(.space(report))
+  }
+
+  private mutating func limitEngine(_ usage: SpaceBudget.Usage) {
+    let (step, options) = (budget.report.stepBytes, engine.options)
+    let headroom = min(
+      3 * options.reserveBytes, (usage.quota ?? .max) / 16, (usage.capacity ?? .max) / 4)
+    // The headroom is a part of the free space. A log that does not grow has no use for it.
+    let hasGrown = exchange(&space.checkedAppendedBytes, with: appendedBytes) != appendedBytes
+    if !budget.fits(logBytes: headroom) {
+      if hasGrown || snapshots.isTaking { space.isHeadroomReleased = true }
+    } else if diskFull == nil, !snapshots.isTaking {
+      space.isHeadroomReleased = false
+    }
+    if usage.capacity != nil {
+      state.engine.setHeadroom(bytes: space.isHeadroomReleased ? 0 : headroom)
     }
     // Retry a failed write with the smallest segment that holds it. Once space has returned, the
     // remaining writes share segments again, because each new segment takes several syncs.
-    let mayBeShort = space.capacity == nil || disk.isNearlyFull || quota.isNearlyFull
-    let needsSmallest = isWaitingForSpace || diskFull != nil && mayBeShort
-    let divisor = disk.isNearlyFull ? 64 : 16
-    state.engine.limitSegments(toBytes: needsSmallest ? 0 : disk.limit / divisor)
-    state.engine.limitRepacking(toBytes: diskFull == nil ? disk.available : 0)
+    let needsSmallest =
+      isWaitingForSpace || diskFull != nil && (usage.capacity == nil || !allFilesFit)
+    state.engine.limitSegments(toBytes: needsSmallest ? 0 : step)
+    state.engine.limitRepacking(toBytes: budget.repackBytesMax, padding: budget.toleranceBytes)
+    // A follower that catches up must not take the space of the snapshot that would free some.
+    let savesSpace = budget.needsSnapshot && !usage.hasSnapshotFailed && core.roleKind != .leader
+    let snapshotBytes = usage.snapshotBytes + (usage.nextSnapshotBytes ?? 0)
+    state.engine.diskBytesMax = savesSpace ? usage.capacity.map { $0 - snapshotBytes } : nil
+    // Only a segment that has ended can be deleted.
+    let active = usage.segments[usage.segments.count - 2]
+    let isIdle = snapshotIndex == engine.lastIndex && active.state == .released
+    if budget.report.freeBytes<
+      budget.report.promisedBytes,
+      active.bytes
+    >(isIdle ? step / 8 : 2 * max(step, usage.stepBytesMin)) {
+      state.engine.releaseUnusedSpace()
+    }
   }
 
   /// Compacts the log, and starts a snapshot if space or a lagging follower calls for one.
   private mutating func reclaimSpace() {
-    let wasHolding = sender.isHolding
-    sender.updateHold(within: spareSpace, bytesKept: schedule.policy.bytesKept, &state)
-    compact(on: .spaceCheck(isNearlyFull: space.isNearlyFull))
-    if space.needsSnapshot || wasHolding || sender.isHolding { takeSnapshotIfDue() }
-  }
-
-  private static func error(exhausting budget: SpaceBudget, isQuota: Bool) -> LogError {
-    let needed = budget.needed + budget.relocationReserve + budget.margin
-    return isQuota
-      ? LogError(
-        .quotaExceeded,
-        "the log needs \(needed) bytes and its quota is \(budget.limit); delete data or raise the "
-          + "quota")
-      : LogError(
-        .diskFull,
-        "the log and two snapshots need \(needed) bytes and the disk has \(budget.limit) for them; "
-          + "delete data or add space")
+    let (wasHolding, isNearlyFull) = (sender.isHolding, diskFull != nil || !allFilesFit)
+    sender.updateHold(within: space, bytesKept: schedule.policy.bytesKept, &state)
+    compact(on: .spaceCheck(isNearlyFull: isNearlyFull))
+    // Compaction does not remove the fallback snapshot while the entries after it are retained.
+    if !space.fits(snapshotBytes: newestSnapshotBytes), repairer.corruptSnapshot == nil,
+      newestSnapshotBytes > budget.toleranceBytes, !budget.isQuotaLower
+    {
+      state.snapshots.removeObsolete(logStart: .max, on: &state.snapshotLane)
+    }
+    if budget.needsSnapshot || wasHolding || sender.isHolding { takeSnapshotIfDue() }
   }
 
   /// Gives all space that the log can spare to the snapshot that is about to be written.
   mutating func makeSpaceForSnapshot() {
     // Ending the active segment also spares a transfer from holding that segment's entries.
-    guard isDiskFull || diskBudget.isNearlyFull || sender.needsFreshSnapshot else { return }
+    guard isLowOnSpace else { return }
     state.engine.releaseUnusedSpace()
-    releaseHeadroom()
+    space.bytesUntilCheck = 0
   }
 
   /// Lowers the capacity to the size of the node's files until the next measurement.
@@ -236,7 +215,7 @@ extension Node {
     if let capacity = space.capacity { space.capacity = min(capacity, fileBytes) }
   }
 
-  /// Releases the headroom, after a write has failed or before a snapshot that may need it.
+  /// Releases the headroom after a write has failed.
   mutating func releaseHeadroom() {
     space.isHeadroomReleased = true
     space.bytesUntilCheck = 0

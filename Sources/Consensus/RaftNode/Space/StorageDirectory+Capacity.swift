@@ -7,11 +7,11 @@ extension StorageDirectory {
   /// free space. Unlike the free space, the result does not change as these files change.
   ///
   /// Other files in the directory, such as a core dump, do not count, because the node cannot reuse
-  /// their space. If at least `threshold` bytes are free, the result is the free space, which
+  /// their space. If most of the disk is free, `estimate` stands for the size of the files, which
   /// avoids a listing.
-  package func measureCapacity(threshold: Int) -> Int? {
-    let free = freeBytes
-    guard free < threshold else { return Int(clamping: free) }
+  package func measureCapacity(estimate: Int) -> Int? {
+    let (free, threshold) = (freeBytes, 2 * estimate + 1 << 30)
+    guard free < threshold else { return min(Int(clamping: free), .max - estimate) + estimate }
     guard let files = try? list() else { return nil }
     // Take the larger of two measurements, because a file may be deleted during the listing.
     return files.reduce(Int(min(max(free, freeBytes), UInt64(threshold)))) {

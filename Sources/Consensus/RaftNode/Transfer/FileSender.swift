@@ -49,7 +49,7 @@ struct FileSender: ~Copyable {
     return segment
   }
 
-  /// Decides whether to send a chunk. `growthBytes` is `Node.snapshotGrowthBytes`.
+  /// Decides whether to send a chunk. The next snapshot may be larger by `growthBytes`.
   ///
   /// The entries since a large snapshot take a part of the quota that the entries written during
   /// the transfer are likely to need, so the transfer waits for a new snapshot. The wait counts as
@@ -82,7 +82,7 @@ struct FileSender: ~Copyable {
   }
 
   /// Determines the snapshots and entries that followers still need and that fit.
-  mutating func updateHold(within spare: SpareSpace, bytesKept: Int, _ node: inout NodeState) {
+  mutating func updateHold(within spare: SpaceState, bytesKept: Int, _ node: inout NodeState) {
     let needs = node.core.catchUpNeeds(at: node.now)
     guard isHolding || !needs.isEmpty, let newest = node.snapshots.newest else {
       (isHolding, staleSnapshot) = (false, nil)
@@ -92,7 +92,7 @@ struct FileSender: ~Copyable {
     var (files, fileBytes) = ([SnapshotName](), 0)
     for info in needs.compactMap(\.snapshot) where !files.contains(info.name) {
       let bytes = fileBytes + (info.uid == newest.uid ? 0 : info.bytes)
-      guard spare.fits(logBytes: spare.liveLogBytes, snapshotBytes: bytes) else { continue }
+      guard spare.fits(snapshotBytes: bytes) else { continue }
       files.append(info.name)
       fileBytes = bytes
     }
@@ -100,7 +100,7 @@ struct FileSender: ~Copyable {
     let bytesMax = max(Self.heldBytesMin, bytesKept, 2 * newest.bytes)
     for need in needs where need.index + 1 >= node.core.terms.firstIndex {
       let bytes = node.engine.bytes(after: need.index)
-      guard bytes - spare.liveLogBytes <= bytesMax,
+      guard spare.heldBytes(of: bytes) <= bytesMax,
         spare.fits(logBytes: bytes, snapshotBytes: fileBytes)
       else { continue }
       compactionLimit = min(compactionLimit, need.index)

@@ -96,7 +96,8 @@ extension ByteWriter {
       u64(request.proposal.fence ?? 0)
       u8(request.proposal.expectedLastIndex == nil ? 0 : 1)
       u64(request.proposal.expectedLastIndex ?? 0)
-      u8(request.proposal.freesSpace ? 1 : 0)
+      u8(request.proposal.spaceUse.rawValue)
+      u64(UInt64(request.proposal.stateBytes))
       return .propose
     case .proposeReply(let reply):
       u64(reply.id.rawValue)
@@ -132,6 +133,9 @@ extension ByteWriter {
       case .rejected(.transferring(let target)): (.transferring, target, 0)
       case .rejected(.malformed): (.malformed, 0, 0)
       case .rejected(.noSpace): (.noSpace, 0, 0)
+      case .rejected(.reclaimingSpace): (.reclaimingSpace, 0, 0)
+      case .rejected(.tooLargeForDisk(let bytes, let limit)):
+        (.tooLargeForDisk, UInt64(bytes), UInt64(limit))
       // All other reasons are specific to this node. Encode them as `notLeader`, so that the node
       // that forwarded the proposal can try elsewhere.
       case .rejected: (.notLeader, 0, 0)
@@ -201,7 +205,14 @@ extension ByteWriter {
     }
     epoch(reply.epoch)
     u64(reply.round)
-    u8(reply.isDiskFull ? 1 : 0)
+    u8(reply.space == nil ? 0 : 1)
+    if let space = reply.space {
+      for bytes in [space.freeBytes, space.promisedBytes, space.stepBytes] {
+        u64(UInt64(truncatingIfNeeded: bytes))
+      }
+      u64(space.applied)
+      for flag in [space.isFull, space.needsCleaning, space.countsSnapshots] { u8(flag ? 1 : 0) }
+    }
     u8(reply.timing == nil ? 0 : 1)
     guard let timing = reply.timing else { return }
     for value in [timing.sentAt, timing.voteLease, timing.writeLatency] { duration(value) }

@@ -12,7 +12,7 @@ package import Raft
 ///
 ///     offset size
 ///          0    4  CRC32C of bytes 4 ..< 40 + n
-///          4    1  version: 5
+///          4    1  version: 6
 ///          5    1  kind (see below)
 ///          6    2  reserved, zero
 ///          8    8  sender ID
@@ -34,7 +34,7 @@ package import Raft
 ///                        u32 election timeout in milliseconds, u8 is timed,
 ///                        if timed: leader's time
 ///      6 append reply    u8 result, result fields, epoch, read round,
-///                        u8 disk is full, u8 is timed,
+///                        u8 has space report, if so: space report, u8 is timed,
 ///                        if timed: leader's time, vote lease, write latency,
 ///                        applied index
 ///      7 snapshot        snapshot, offset, epoch, first contact index, u32 CRC32C  chunk
@@ -43,7 +43,7 @@ package import Raft
 ///     10 read            request ID, boot
 ///     11 read reply      request ID, boot, index?
 ///     12 propose         request ID, boot, sequence, fence term?, last index?,     one batch
-///                        u8 frees space
+///                        u8 space use, state bytes
 ///     13 propose reply   request ID, boot, u8 outcome, two outcome arguments
 ///     14 repair          first index, last index, partial batch flag
 ///     15 repair reply    first index, compacted index, term, loss flag             batches
@@ -54,13 +54,15 @@ package import Raft
 ///
 ///     value?    u8 present, then the value (zero if absent)
 ///     position  term, index
+///     space     free, promised and step bytes (signed), applied index, u8 is full,
+///     report    u8 needs cleaning, u8 counts snapshots
 ///     boot      counter, random value
 ///     epoch     index at which the member was added, boot?
 ///     snapshot  position, boundary position, configuration index, u32 configuration length,
 ///               configuration, UID, file size, time
 ///     segment   UID, position before the first entry, last position, file size, u32 digest
 package struct Packet: Sendable {
-  static let version: UInt8 = 5
+  static let version: UInt8 = 6
   static let headerBytes = 40
   /// The size limit for the fields of a message. The largest field is a configuration.
   static let fieldBytesMax = 2 << 20
@@ -125,6 +127,8 @@ enum OutcomeKind: UInt8 {
   case malformed = 7
   case noSpace = 8
   case unexpectedIndex = 9
+  case reclaimingSpace = 10
+  case tooLargeForDisk = 11
 }
 
 /// The wire codes for the result of an AppendEntries request.

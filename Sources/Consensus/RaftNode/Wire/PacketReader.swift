@@ -96,7 +96,15 @@ struct PacketReader: ~Escapable {
     case .entryLost: result = .entryLost(try reader.counter())
     }
     var reply = AppendReply(result, epoch: try epoch(), round: try reader.u64())
-    reply.isDiskFull = try flag()
+    if try flag() {
+      var space = SpaceReport()
+      space.freeBytes = try size(in: -SpaceBudget.unlimited...SpaceBudget.unlimited)
+      space.promisedBytes = try size(in: -SpaceBudget.unlimited...SpaceBudget.unlimited)
+      space.stepBytes = try size(in: 0...space.stepBytes)
+      (space.applied, space.isFull) = (try reader.counter(), try flag())
+      (space.needsCleaning, space.countsSnapshots) = (try flag(), try flag())
+      reply.space = space
+    }
     if try flag() {
       reply.timing = HeartbeatTiming(
         sentAt: try duration(), voteLease: try duration(), writeLatency: try duration(),
@@ -172,7 +180,10 @@ struct PacketReader: ~Escapable {
     let fence = try reader.u64()
     let isConditional = try flag()
     let expectedLastIndex = try reader.u64()
-    let freesSpace = try flag()
+    guard let spaceUse = SpaceUse(rawValue: try reader.u8()) else {
+      throw FormatError(.unsupported, "unknown use of space in a proposal")
+    }
+    let stateBytes = try size(in: 0...SpaceBudget.unlimited)
     guard batches.count == 1, let batch = batches.first, batch.header.firstIndex == 1 else {
       throw FormatError(.inconsistent, "a proposal must be one batch that starts at index 1")
     }
@@ -191,7 +202,7 @@ struct PacketReader: ~Escapable {
       id: id, count: batch.header.count, bytes: bytes, fence: isFenced ? fence : nil)
     proposal.expectedLastIndex = isConditional ? expectedLastIndex : nil
     proposal.kind = kind
-    proposal.freesSpace = freesSpace
+    (proposal.spaceUse, proposal.stateBytes) = (spaceUse, stateBytes)
     return ProposeRequest(proposal: proposal, boot: boot, sequence: sequence)
   }
 
@@ -235,6 +246,15 @@ struct PacketReader: ~Escapable {
     case .transferring: .rejected(.transferring(to: a))
     case .malformed: .rejected(.malformed)
     case .noSpace: .rejected(.noSpace)
+    case .reclaimingSpace: .rejected(.reclaimingSpace)
+    case .tooLargeForDisk: .rejected(.tooLargeForDisk(bytes: Int(a), limit: Int(b)))
     }
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func size(in range: ClosedRange<Int>) throws(FormatError) -> Int {
+    let bytes = Int(truncatingIfNeeded: try reader.u64())
+    guard range.contains(bytes) else { throw FormatError(.outOfRange, "invalid size \(bytes)") }
+    return bytes
   }
 }

@@ -307,7 +307,9 @@ package final class Applier: @unchecked Sendable {
     readyReaders.add(ready) { [self] reader in
       guard let state else { return reader.fail(.stopped) }
       if let reader = reader as? SummaryWaiter {
-        reader.succeed(state.summary(at: applied))
+        var summary = state.summary(at: applied)
+        summary.hasKey = reader.key.map(state.hasKey) ?? false
+        reader.succeed(summary)
       } else {
         state.complete(reader)
       }

@@ -133,7 +133,7 @@ final class ApplyScheduler: @unchecked Sendable {
       context.step(
         .applied(
           applied.index, firstRetained: applied.firstRetained,
-          lastDataIndex: applied.retention?.lastIndex ?? 0, snapshotBytes: applied.snapshotBytes))
+          lastDataIndex: applied.retention?.lastIndex ?? 0, liveData: applied.liveData))
     case .failure(let failure as ReadFailure): retry(after: failure.error)
     case .failure(let error): fail("\(error)")
     }

@@ -57,8 +57,10 @@ package class AnyReadWaiter: EntryWaiter, @unchecked Sendable {
 /// Waits for the applied index and the retained range of any kind of state.
 final class SummaryWaiter: AnyReadWaiter, @unchecked Sendable {
   private let reply: Reply<AppliedState>
+  /// See `AppliedState.hasKey`.
+  let key: Bytes?
 
-  init(_ reply: Reply<AppliedState>) { self.reply = reply }
+  init(_ reply: Reply<AppliedState>, key: Bytes? = nil) { (self.reply, self.key) = (reply, key) }
 
   func succeed(_ state: AppliedState) { if claim() { reply.succeed(state) } }
   override func fail(_ error: ReplicatedLogError) { if claim() { reply.fail(error) } }

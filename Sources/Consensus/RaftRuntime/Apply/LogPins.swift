@@ -1,4 +1,4 @@
-import LogFormat
+package import LogFormat
 import RaftNode
 
 /// Delays the compaction of entries that a reader still needs. See `NodeHandle.pinEntries(from:)`.
@@ -8,6 +8,9 @@ package struct LogPin: Sendable {
 
   /// Lets compaction continue. Does nothing if the pin has been released or has expired.
   package func release() { pins.release(id) }
+
+  /// Lets compaction continue up to `index`. Call this on the event loop.
+  package func advance(to index: LogIndex) { pins.pins[id]?.index = index }
 }
 
 /// The pins of a node.
@@ -20,7 +23,7 @@ final class LogPins: @unchecked Sendable {
   private static let sweepInterval = Duration.milliseconds(100)
 
   private let host: any NodeHost
-  private var pins: [UInt64: (index: LogIndex, deadline: Duration)] = [:]
+  fileprivate var pins: [UInt64: (index: LogIndex, deadline: Duration)] = [:]
   private var lastID: UInt64 = 0
   private var isSweepScheduled = false
 

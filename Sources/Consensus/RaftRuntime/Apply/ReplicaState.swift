@@ -47,6 +47,9 @@ package protocol ReplicaState: AnyObject, Sendable {
   /// Passes the state machine to a reader.
   func complete(_ reader: AnyReadWaiter)
 
+  /// Returns whether a command with this idempotency key has been applied.
+  func hasKey(_ key: Bytes) -> Bool
+
   /// Describes the state after the entry at `index`, which is the last applied entry.
   func summary(at index: LogIndex) -> AppliedState
 
@@ -63,6 +66,7 @@ extension ReplicaState {
   package func migrate(after index: LogIndex) {}
   package func apply(_ command: RetentionCommand, at index: LogIndex) {}
   package func requireNoData() {}
+  package func hasKey(_ key: Bytes) -> Bool { false }
   package func adopt(into group: UID) {}
   package func open(
     group: UID, incarnation: UID, epochID: (LogIndex) throws -> UInt64?,
@@ -97,9 +101,11 @@ package struct AppliedState: Sendable {
   /// The first index that the log must keep, or `nil` if it need not keep any applied entry.
   package var firstRetained: LogIndex?
   /// Set only for a `RelocatingStateMachine`.
-  package var snapshotBytes: Int?
+  package var liveData: LiveData?
   /// Set only for a plain replicated log.
   package var retention: RetentionState?
+  /// Whether the state has the idempotency key that the reader asked for.
+  var hasKey = false
   /// Set only for a state that is captured for a snapshot.
   package var epochs: EpochHistory?
 

@@ -71,6 +71,7 @@ final class SnapshotCoordinator: @unchecked Sendable {
     case .failure(let error):
       let reason = "cannot capture the state machine: \(error)"
       recordFailure(reason)
+      context.step(.captureFailed)
       complete(.failure(ReplicatedLogError(.storage, reason)))
       startIfRequested()
     }

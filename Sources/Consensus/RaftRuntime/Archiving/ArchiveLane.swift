@@ -22,6 +22,8 @@ final class ArchiveLane: @unchecked Sendable {
     let firstIndex: LogIndex
     let committed: LogIndex
     let snapshot: SnapshotName?
+    /// The size of the entries after a base, beyond which a restore may not fit on the node's disk.
+    var entryBytesMax = Int.max
   }
 
   enum Failure: Error {
@@ -97,7 +99,7 @@ final class ArchiveLane: @unchecked Sendable {
     guard let name = log.snapshot, name.index <= log.committed,
       let base = catalog.base(for: last), name.index > base.last.index,
       let content = try? open(name, in: directory),
-      isDue(snapshotBytes: content.fileBytes, after: base, time: time),
+      isDue(snapshotBytes: content.fileBytes, after: base, of: log, time: time),
       let retained = uploads(
         after: content.header.boundary.index, through: min(name.index, last), of: log)
     else { return entries }
@@ -127,12 +129,15 @@ final class ArchiveLane: @unchecked Sendable {
     return missing.allSatisfy { $0.lowerBound >= log.firstIndex } ? missing.map(Step.entries) : nil
   }
 
-  /// Whether a newer base is worth its upload, because it shortens a restore or allows pruning.
-  private func isDue(snapshotBytes: Int, after base: ArchiveObject, time: UInt64) -> Bool {
+  /// Whether a newer base is worth its upload, because it makes a restore smaller or allows pruning.
+  private func isDue(snapshotBytes: Int, after base: ArchiveObject, of log: LogView, time: UInt64)
+    -> Bool
+  {
     if let retention, base.time <= Self.time(retention / 4, before: time) { return true }
     let entryBytes = catalog.objects.lazy
       .filter { $0.kind == .entries && $0.last.index > base.last.index }.reduce(0) { $0 + $1.size }
     return entryBytes / Self.entryBytesPerSnapshotByte >= snapshotBytes
+      || entryBytes >= log.entryBytesMax
   }
 
   private static func time(_ age: Duration, before time: UInt64) -> UInt64 {

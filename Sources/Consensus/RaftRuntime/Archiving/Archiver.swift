@@ -151,7 +151,7 @@ final class Archiver: @unchecked Sendable {
       term: member.node.term, start: host.now, committed: member.applyScheduler.target)
     let log = ArchiveLane.LogView(
       firstIndex: member.node.firstIndex, committed: round.committed,
-      snapshot: member.node.snapshotName)
+      snapshot: member.node.snapshotName, entryBytesMax: member.node.budget.restoredEntryBytesMax)
     (isBusy, latest, expected) = (true, (round.start, member.node.appendedBytes), nil)
     run { [lane, directory] time in
       if !lists { try lane.checkNewestObject() }

@@ -50,8 +50,8 @@ package enum ControlEntry: Hashable, Sendable {
 
   /// The options with which the entry is proposed. Only retention proceeds while disks are full.
   func options(fence: Term?) -> ProposalOptions {
-    let freesSpace = if case .retention = self { true } else { false }
-    return ProposalOptions(fence: fence, kind: .control, freesSpace: freesSpace)
+    let use: SpaceUse = if case .retention = self { .deletion } else { .growth }
+    return ProposalOptions(fence: fence, kind: .control, spaceUse: use)
   }
 }
 

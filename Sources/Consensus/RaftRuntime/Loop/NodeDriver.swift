@@ -155,9 +155,9 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   /// time. Writes to deleted files still succeed.
   private func measureCapacity() {
     guard let member = stage.member else { return }
-    let threshold = member.node.freeBytesThreshold
+    let estimate = member.node.fileBytes
     io.run(on: .reader) { directory in
-      (directory.measureCapacity(threshold: threshold), directory.hasLostItsLog)
+      (directory.measureCapacity(estimate: estimate), directory.hasLostItsLog)
     } then: { [self] capacity, isLost in
       guard !isLost else {
         let message =

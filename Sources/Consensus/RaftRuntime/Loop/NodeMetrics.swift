@@ -18,6 +18,7 @@ struct NodeMetrics {
   private let repackedBytes: Counter
   private var lastRepackedBytes = 0
   private let isDiskFull: Gauge
+  private let space: (capacity: Gauge, live: Gauge, threshold: Gauge)
   private let segments: Gauge
   private let unrepairedFiles: Gauge
   private let hasLossRecord: Gauge
@@ -71,6 +72,9 @@ struct NodeMetrics {
     paddingBytes = gauge("padding_bytes")
     repackedBytes = Counter(label: "raftlog.repacked_bytes", dimensions: [node], factory: factory)
     isDiskFull = gauge("disk_full")
+    space = (
+      gauge("space_capacity_bytes"), gauge("space_live_bytes"), gauge("space_threshold_bytes")
+    )
     segments = gauge("segments")
     unrepairedFiles = gauge("unrepaired_files")
     hasLossRecord = gauge("has_loss_record")
@@ -102,6 +106,9 @@ struct NodeMetrics {
     repackedBytes.increment(by: max(0, storage.repackedBytes - lastRepackedBytes))
     lastRepackedBytes = storage.repackedBytes
     isDiskFull.record(storage.isDiskFull ? 1 : 0)
+    space.capacity.record(storage.capacityBytes ?? 0)
+    space.live.record(storage.liveBytes)
+    space.threshold.record(storage.thresholdBytes ?? 0)
     segments.record(storage.segments.count)
     unrepairedFiles.record(storage.unrepairedFileCount)
     hasLossRecord.record(status.lossRecord == nil ? 0 : 1)

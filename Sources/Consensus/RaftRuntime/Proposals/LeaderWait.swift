@@ -3,7 +3,8 @@ package import Raft
 /// Keeps proposals queued while no leader accepts them, and decides when to propose them again.
 ///
 /// Invariant: entries reach the log in submission order and at most once. A batch is therefore
-/// retried only if it was rejected and no later batch can have been accepted.
+/// retried only if it was rejected and no later batch can have been accepted. Deletions that wait for
+/// space are the exception: their callers await them, so nothing depends on their order.
 package struct LeaderWait {
   /// The time between two attempts.
   static let retryInterval = Duration.milliseconds(10)
@@ -36,7 +37,9 @@ package struct LeaderWait {
       lastAccepted = max(lastAccepted, batch.sequence)
       return false
     }
-    guard timeout > .zero, ReplicatedLogError(reason).code == .notLeader else { return false }
+    guard timeout > .zero,
+      reason == .reclaimingSpace || ReplicatedLogError(reason).code == .notLeader
+    else { return false }
     rejection = reason
     queue.requeue(batch)
     return true
@@ -50,8 +53,11 @@ package struct LeaderWait {
   package mutating func poll(at now: Duration, hasBatchesInFlight: Bool) {
     guard let reason = rejection else { return }
     if !hasBatchesInFlight { rejection = nil }
-    for batch in queue.removeExpired(at: now, timeout: timeout, orBefore: lastAccepted) {
-      batch.resolve(.rejected(reason))
-    }
+    // A wait for space has no timeout, because the members have promised the space.
+    let failed =
+      reason == .reclaimingSpace
+      ? queue.removeGrowth(before: lastAccepted)
+      : queue.removeExpired(at: now, timeout: timeout, orBefore: lastAccepted)
+    for batch in failed { batch.resolve(.rejected(reason)) }
   }
 }

@@ -35,7 +35,9 @@ final class ProposalPipeline: @unchecked Sendable {
   init(_ options: ReplicatedLogOptions, host: any NodeHost) {
     self.host = host
     entryBytesMax = options.node.engine.entryBytesMax
-    queue = ProposalQueue(ProposalMetrics(options.id, options.metrics))
+    queue = ProposalQueue(
+      ProposalMetrics(options.id, options.metrics), batchBytesMax: options.node.engine.batchBytesMax
+    )
     leaderWait = LeaderWait(queue, timeout: options.leaderTimeout)
     rejections = RetryQueue(on: host, interval: .milliseconds(1))
   }
@@ -46,7 +48,7 @@ final class ProposalPipeline: @unchecked Sendable {
   func submit(_ item: consuming ProposalQueue.Item, context: some NodeContext) {
     // Validate before batching, so that an invalid proposal does not fail the rest of its batch.
     if let reason = Node.rejectionReason(
-      for: item.payloads, isCopy: item.options.isCopy, entryBytesMax: entryBytesMax)
+      for: item.payloads, item.options.spaceUse, entryBytesMax: entryBytesMax)
     {
       return item.reply(.rejected(reason))
     }

@@ -51,7 +51,7 @@ package final class ProposalQueue: Sendable {
   ///
   /// Each proposal is merged into its batch on arrival, so dequeuing needs no work per proposal.
   package struct ProposalBatch: Sendable {
-    package let options: ProposalOptions
+    package private(set) var options: ProposalOptions
     package private(set) var payloads: [Bytes] = []
     private var completions: [Completion] = []
     private(set) var bytes = 0
@@ -72,14 +72,17 @@ package final class ProposalQueue: Sendable {
     /// Adds the proposal to the batch and sets `item` to nil, if the proposal fits and has the same
     /// options as the batch. Otherwise leaves both unchanged. The leader checks a condition once
     /// per batch, so conditional proposals are never merged.
-    fileprivate mutating func addIfFits(_ item: inout Item?) {
+    fileprivate mutating func addIfFits(_ item: inout Item?, bytesMax: Int) {
       guard let new = item.take() else { return }
+      // A batch of deliveries is admitted as a whole, even if its estimate exceeds the free space.
+      let stateBytes = options.stateBytes + new.options.stateBytes
       if new.options.fence == options.fence, new.options.kind.rawValue == options.kind.rawValue,
-        new.options.freesSpace == options.freesSpace, new.options.isCopy == options.isCopy,
+        new.options.spaceUse == options.spaceUse,
         new.options.expectedLastIndex == nil, options.expectedLastIndex == nil,
-        bytes + new.bytes <= ProposalQueue.batchBytesMax,
+        bytes + new.bytes + (options.spaceUse == .delivery ? stateBytes : 0) <= bytesMax,
         payloads.count + new.payloads.count <= Layout.batchEntriesMax
       {
+        options.stateBytes = stateBytes
         add(new)
       } else {
         item = consume new
@@ -117,6 +120,9 @@ package final class ProposalQueue: Sendable {
   }
 
   private struct State {
+    /// The size in bytes up to which proposals are merged into one batch. Beyond this size, sharing
+    /// a sync gains little. A single larger proposal forms a batch of its own.
+    var batchBytesMax = 0
     /// The batches that accept no more proposals. They precede `openBatch`.
     var closedBatches: Deque<ProposalBatch> = []
     var openBatch: ProposalBatch?
@@ -134,7 +140,7 @@ package final class ProposalQueue: Sendable {
 
     /// True if the next batch to be dequeued can accept more proposals.
     var canGrow: Bool {
-      closedBatches.isEmpty && count > 0 && bytes < ProposalQueue.batchBytesMax
+      closedBatches.isEmpty && count > 0 && bytes < batchBytesMax
         && entries < Layout.batchEntriesMax
     }
 
@@ -143,11 +149,19 @@ package final class ProposalQueue: Sendable {
       entries += new.payloads.count
       bytes += new.bytes
       var item = Optional(new)
-      openBatch?.addIfFits(&item)
+      openBatch?.addIfFits(&item, bytesMax: batchBytesMax)
       guard let item else { return }
       if let closed = openBatch.take() { closedBatches.append(closed) }
       lastSequence += 1
       openBatch = ProposalBatch(item, sequence: lastSequence, metrics)
+    }
+
+    mutating func insert(_ batch: ProposalBatch) {
+      let position = closedBatches.firstIndex { $0.sequence > batch.sequence }
+      closedBatches.insert(batch, at: position ?? closedBatches.endIndex)
+      count += batch.count
+      entries += batch.payloads.count
+      bytes += batch.bytes
     }
 
     mutating func popFirst() -> ProposalBatch? {
@@ -164,14 +178,14 @@ package final class ProposalQueue: Sendable {
   private static let bytesMax = 64 << 20
   /// The memory that a proposal occupies in addition to its payloads, mainly for its callback.
   private static let overheadBytes = 320
-  /// The size in bytes up to which proposals are merged into one batch. Beyond this size, sharing a
-  /// sync gains little. A single larger proposal forms a batch of its own.
-  private static let batchBytesMax = 1 << 20
 
-  private let queue = Mutex(State())
+  private let queue: Mutex<State>
   private let metrics: ProposalMetrics
 
-  package init(_ metrics: ProposalMetrics) { self.metrics = metrics }
+  package init(_ metrics: ProposalMetrics, batchBytesMax: Int = 1 << 20) {
+    self.metrics = metrics
+    queue = Mutex(State(batchBytesMax: min(batchBytesMax, Layout.entryBytesMax)))
+  }
 
   /// Queues or rejects a proposal, and returns true if the caller must wake the event loop.
   package func add(_ item: consuming Item) -> Bool {
@@ -226,13 +240,7 @@ package final class ProposalQueue: Sendable {
   ///
   /// The queue may then exceed its limit by the size of the batches that were in flight.
   package func requeue(_ batch: ProposalBatch) {
-    queue.withLock { queue in
-      let position = queue.closedBatches.firstIndex { $0.sequence > batch.sequence }
-      queue.closedBatches.insert(batch, at: position ?? queue.closedBatches.endIndex)
-      queue.count += batch.count
-      queue.entries += batch.payloads.count
-      queue.bytes += batch.bytes
-    }
+    queue.withLock { $0.insert(batch) }
   }
 
   /// Removes and returns the batches that must stop waiting for a leader.
@@ -258,6 +266,18 @@ package final class ProposalQueue: Sendable {
       let expired = queue.closedBatches.prefix { $0.sequence < sequence || $0.deadline! <= now }
         .count
       return (0..<expired).compactMap { _ in queue.popFirst() }
+    }
+  }
+
+  /// Removes and returns the batches that add data and precede `sequence`.
+  package func removeGrowth(before sequence: UInt64) -> [ProposalBatch] {
+    queue.withLock { queue in
+      var older: [ProposalBatch] = []
+      while queue.closedBatches.first?.sequence ?? .max < sequence {
+        older.append(queue.popFirst()!)
+      }
+      for batch in older where batch.options.spaceUse != .growth { queue.insert(batch) }
+      return older.filter { $0.options.spaceUse == .growth }
     }
   }
 

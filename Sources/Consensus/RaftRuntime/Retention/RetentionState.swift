@@ -41,6 +41,10 @@ package struct RetentionState: Hashable, Sendable {
     lastIndex = indices.upperBound
   }
 
+  package func removesEntries(before index: LogIndex) -> Bool {
+    min(index, lastIndex + 1) > startIndex
+  }
+
   package mutating func apply(_ command: RetentionCommand, at entryIndex: LogIndex) {
     switch command {
     case .trim(let index, let policy):

@@ -56,6 +56,8 @@ package struct IdempotencyTable: Sendable {
   private var firstSequence: Int { records.first?.sequence ?? 0 }
   package var allRecords: [Record] { Array(records) }
 
+  func contains(_ key: Bytes) -> Bool { sequences[key] != nil }
+
   package subscript(sequence: Int) -> Record? {
     sequence >= firstSequence ? records[sequence - firstSequence] : nil
   }

@@ -13,8 +13,8 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
   private var keys = IdempotencyTable()
   private let codec: CommandCodec<Machine.Command, Machine.Output>
   private let observer: OutputObserver?
-  private let snapshotBytes =
-    (Machine.self as? any RelocatingStateMachine.Type)?.estimator as? (Machine) -> Int
+  private let liveData =
+    (Machine.self as? any RelocatingStateMachine.Type)?.estimator as? (Machine) -> LiveData
 
   package init(
     _ machine: sending Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
@@ -63,11 +63,13 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
 
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
 
+  package func hasKey(_ key: Bytes) -> Bool { keys.contains(key) }
+
   package func summary(at index: LogIndex) -> AppliedState {
     AppliedState(
       index: index,
       firstRetained: machine.firstRetainedIndex.map { max($0, AppliedState.firstCommandIndex) },
-      snapshotBytes: snapshotBytes?(machine))
+      liveData: liveData?(machine))
   }
 
   package func capture() throws -> StateCapture {

@@ -187,7 +187,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
     } else if try stored.index > 0 || hasData() {
       guard group != UID(restoredBy: incarnation) else {
         throw NodeError(
-          foreignDatabase: "belongs to cluster \(stored.group), but a restore creates a new cluster",
+          foreignDatabase:
+            "belongs to cluster \(stored.group), but a restore creates a new cluster",
           isOwn: true)
       }
       // The node may have crashed between restoring a state and rebinding the database.
@@ -342,6 +343,8 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
+
+  package func hasKey(_ key: Bytes) -> Bool { keys.contains(key) }
 
   package func summary(at index: LogIndex) -> AppliedState {
     AppliedState(

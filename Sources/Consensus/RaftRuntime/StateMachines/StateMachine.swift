@@ -28,8 +28,8 @@ public protocol StateMachineProtocol: SendableMetatype {
 
   /// Returns whether a command only deletes data or releases retained commands.
   ///
-  /// While its disks are full, the cluster accepts these commands and rejects all others with
-  /// `storage`. The default is `false`.
+  /// The cluster never rejects these commands for lack of space, although they may have to wait.
+  /// While its disks are full, it rejects all others with `storage`. The default is `false`.
   ///
   /// - Parameter command: The command that is about to be proposed.
   static func freesSpace(_ command: Command) -> Bool
@@ -167,15 +167,15 @@ extension StateMachine where Self: Codable & Sendable {
 }
 
 /// A state machine that keeps data in the log, and proposes the oldest live data again to advance
-/// `firstRetainedIndex`. The node sets disk space aside for those proposals; see `LogSpace`.
+/// `firstRetainedIndex`. Only such a state machine can free space among retained entries.
 package protocol RelocatingStateMachine {
-  /// The approximate size of a snapshot of the current state. The node reads it after each batch.
-  var snapshotBytesEstimate: Int { get }
+  /// The node reads this after each batch.
+  var liveData: LiveData { get }
 }
 
 extension RelocatingStateMachine {
-  /// The getter of `snapshotBytesEstimate`. Casting it once avoids boxing the state for each batch.
-  static var estimator: Any { { (machine: Self) in machine.snapshotBytesEstimate } }
+  /// The getter of `liveData`. Casting it once avoids boxing the state for each batch.
+  static var estimator: Any { { (machine: Self) in machine.liveData } }
 }
 
 /// A state machine that starts empty on every node, so that its initial state is not replicated.

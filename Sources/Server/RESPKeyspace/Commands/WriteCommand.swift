@@ -62,17 +62,8 @@ extension WriteCommand {
     }
   }
 
-  /// Whether the purpose of the command is to delete keys or records.
-  var isDeletion: Bool {
-    switch self {
-    case .delete, .clear, .getAndDelete, .deleteIfEqual, .trimStream, .deleteRecords: true
-    case .session(.perform(let write, _)): write.isDeletion
-    default: false
-    }
-  }
-
   /// Whether a bulk reply to the command is a value that may stay in the keyspace, as for a read.
-  var repliesWithStoredValue: Bool {
+  package var repliesWithStoredValue: Bool {
     switch self {
     case .set(_, _, let options):
       options.returnsOldValue && options.condition != .always && options.condition != .present

@@ -19,15 +19,21 @@ package struct LogUsage: Sendable {
   private var table = Deque<Extent>()
   /// The amount of log in the last extent.
   var tailBytes = 0
-  /// An upper bound on the size that the live records would have in relocation entries.
-  package private(set) var liveBytes = 0
+  /// The size that the live records would have in relocation entries.
+  package private(set) var liveBytes = 0 {
+    didSet { changedBytes += abs(liveBytes - oldValue) }
+  }
+  /// The sum of the changes to `liveBytes` since the last `summarize`.
+  private var changedBytes = 0
+  /// The extents as of a recent entry, merged so that there are at most 4,096.
+  package private(set) var summary: [(firstIndex: LogIndex, bytes: Int)] = []
   /// The position of the extent of the latest removal, which the next one usually shares.
   private var positionHint = 0
 
   /// An allowance for the framing and padding of each entry.
   private static let entryOverheadBytes = 2048
-  /// An allowance for the ID and the lengths of a record in a relocation entry.
-  private static let recordOverheadBytes = 32
+  /// The ID and the lengths of a record in a relocation entry.
+  private static let recordOverheadBytes = 24
 
   init(extentBytes: Int) { self.extentBytes = extentBytes }
 
@@ -44,6 +50,16 @@ package struct LogUsage: Sendable {
   /// Counts an entry of any kind, after it has been applied.
   mutating func didApplyEntry(bytes: Int) {
     tailBytes = min(tailBytes + bytes + Self.entryOverheadBytes, extentBytes)
+    // A summary visits every extent, so it waits for a change of about a thousandth.
+    if changedBytes > max(table.count * (extentBytes >> 10), extentBytes / 16) { summarize() }
+  }
+
+  mutating func summarize() {
+    let count = table.count / 4096 + 1
+    summary = stride(from: 0, to: table.count, by: count).map { i in
+      (table[i].firstIndex, table[i...].prefix(count).reduce(0) { $0 + $1.liveBytes })
+    }
+    changedBytes = 0
   }
 
   /// Adds a record of the entry that is being applied.

@@ -9,8 +9,10 @@ package struct RecordList: DeferredElements, IteratorProtocol {
   /// A record to send. The location is `nil` if the record has been deleted.
   package typealias Element = (id: StreamID, location: RecordLocation?)
 
-  /// The key and the serial number of the stream.
-  let source: (key: [UInt8], serial: UInt64)
+  /// The key and the serial number of a stream.
+  package typealias Source = (key: [UInt8], serial: UInt64)
+
+  package let source: Source
   /// The number of records at creation.
   package private(set) var count = 0
   /// The total size of the bodies at creation.
@@ -98,10 +100,26 @@ package struct RecordList: DeferredElements, IteratorProtocol {
     return head.popFirst()
   }
 
+  /// Like `indexMin`, for the records that remain. This visits all chunks.
+  package var remainingIndexMin: LogIndex {
+    let first = (head + tail).reduce(LogIndex.max) { min($0, $1.location?.index ?? .max) }
+    return max(chunks.reduce(first) { min($0, $1.indexMin) }, indexMin)
+  }
+
   /// The memory of the list, without the bodies.
   package var estimatedSize: Int { 128 + 40 * (head.count + tail.count) + 112 * chunks.count }
 
   var reply: Reply { count == 0 ? .array([]) : .deferred(DeferredReply(self)) }
+}
+
+extension Keyspace {
+  /// Returns the current location of a record, or `nil` if it has been deleted.
+  package func location(of id: StreamID, in source: RecordList.Source) -> RecordLocation? {
+    guard case .stream(let stream)? = storedItem(source.key)?.value, stream.serial == source.serial
+    else { return nil }
+    var cursor = RecordIndex.Cursor()
+    return stream.records.location(of: id, &cursor)
+  }
 }
 
 /// A `RecordList` as a session caches it. It has IDs instead of locations, because cleaning moves

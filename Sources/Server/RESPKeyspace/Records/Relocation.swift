@@ -9,11 +9,15 @@ package import LogFormat
 ///
 ///     offset  size  field
 ///          0     4  magic "\nKR:"
-///          4     1  version: 1
+///          4     1  version: 2
 ///          5     8  the applied index at which the records were selected
-///         13        for each stream: key, record count (u16), then the ID and body of each record
+///         13     4  n: the number of records
+///         17  16 n  for each record, its ID minus that of the stream's previous record, if any
+///                   for each record, its key and its body
 ///
-/// A key or a body is a u32 length followed by the bytes. The IDs of a stream ascend.
+/// A key or a body is a u32 length followed by the bytes. Both halves of an ID are subtracted
+/// separately, and wrap around. The records are in log order, and their IDs are kept apart, so that
+/// they compress about as well as they did before.
 ///
 /// A record is moved only if it is still live and is stored at or before the index in the entry. A
 /// record that was stored later is either a newer copy, or another record with the same ID.
@@ -21,7 +25,7 @@ package struct Relocation: Sendable {
   fileprivate typealias Item = (stream: Int, record: StreamRecord)
 
   fileprivate static let magic = Bytes("\nKR:")
-  fileprivate static let version: UInt8 = 1
+  fileprivate static let version: UInt8 = 2
 
   fileprivate let appliedIndex: LogIndex
   fileprivate let keys: [[UInt8]]
@@ -54,24 +58,20 @@ package struct Relocation: Sendable {
   /// Returns the payload of the entry, given the body of each of `records`.
   package func encoded(bodies: [Bytes]) -> Bytes {
     precondition(bodies.count == items.count, "each record needs a body")
-    let sorted = zip(items, bodies).sorted {
-      ($0.0.stream, $0.0.record.id) < ($1.0.stream, $1.0.record.id)
-    }
-    var writer = ByteWriter(capacity: bodies.reduce(64) { $0 + $1.count + 20 })
+    var writer = ByteWriter(capacity: bodies.reduce(64) { $0 + $1.count + 48 })
     writer.bytes(Self.magic.span)
     writer.u8(Self.version)
     writer.u64(appliedIndex)
-    var rest = sorted[...]
-    while let stream = rest.first?.0.stream {
-      let run = rest.prefix(Int(UInt16.max)).prefix { $0.0.stream == stream }
-      rest = rest.dropFirst(run.count)
-      writer.byteString(keys[stream])
-      writer.u16(UInt16(run.count))
-      for (item, body) in run {
-        writer.streamID(item.record.id)
-        writer.u32(UInt32(body.count))
-        writer.bytes(body.span)
-      }
+    writer.u32(UInt32(items.count))
+    var lastIDs: [Int: StreamID] = [:]
+    for (stream, record) in items {
+      let (id, last) = (record.id, lastIDs.updateValue(record.id, forKey: stream) ?? .min)
+      writer.streamID(StreamID(id.milliseconds &- last.milliseconds, id.sequence &- last.sequence))
+    }
+    for (item, body) in zip(items, bodies) {
+      writer.byteString(keys[item.stream])
+      writer.u32(UInt32(body.count))
+      writer.bytes(body.span)
     }
     return writer.finish()
   }
@@ -97,18 +97,30 @@ package struct CommittedRelocation: Sendable {
       throw FormatError(.unsupported, "unsupported relocation version \(version)")
     }
     (selectedIndex, payloadBytes) = (try reader.u64(), bytes.byteCount)
-    while reader.remaining > 0 {
-      let key = try reader.byteString()
-      var moves: [Move] = []
-      for _ in 0..<(try reader.u16()) {
-        let (id, size) = (try reader.streamID(), try reader.u32())
-        guard id > moves.last?.id ?? .min else {
-          throw FormatError(.inconsistent, "relocated IDs do not ascend", at: reader.offset)
-        }
-        moves.append((id, UInt32(reader.offset), size))
-        try reader.skip(Int(size))
+    var differences: [StreamID] = []
+    for _ in 0..<(try reader.u32()) { differences.append(try reader.streamID()) }
+    var positions: [HashedKey: Int] = [:]
+    for difference in differences {
+      let (key, size) = (try reader.byteString(), try reader.u32())
+      let i = positions[HashedKey(key)] ?? streams.count
+      if i == streams.count {
+        positions[HashedKey(key)] = i
+        streams.append((key, []))
       }
-      streams.append((key, moves))
+      let last = streams[i].moves.last?.id ?? .min
+      let id = StreamID(
+        last.milliseconds &+ difference.milliseconds, last.sequence &+ difference.sequence)
+      streams[i].moves.append((id, UInt32(reader.offset), size))
+      try reader.skip(Int(size))
+    }
+    guard reader.remaining == 0 else {
+      throw FormatError(.inconsistent, "trailing bytes after the last record", at: reader.offset)
+    }
+    for i in streams.indices {
+      streams[i].moves.sort { $0.id < $1.id }
+      guard zip(streams[i].moves, streams[i].moves.dropFirst()).allSatisfy({ $0.id < $1.id }) else {
+        throw FormatError(.inconsistent, "a record is relocated twice")
+      }
     }
   }
 }

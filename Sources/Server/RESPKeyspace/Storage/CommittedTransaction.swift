@@ -47,9 +47,6 @@ package struct CommittedTransaction: Sendable {
   package var commands: [Command] {
     steps.compactMap { if case .command(let command) = $0 { command } else { nil } }
   }
-
-  /// Whether any command can add data. See `WriteCommand.canGrow`.
-  package var canGrow: Bool { commands.contains(where: \.canGrow) }
 }
 
 extension ByteReader {
@@ -70,18 +67,6 @@ extension Keyspace {
     .error(
       "REPLYDROPPED the request was executed, but the replies of its pipeline exceed "
         + "\(replyBytesMax) bytes; read less data per pipeline")
-  }
-
-  /// Returns whether a transaction is worth the last free space of a disk. It is if a snapshot can
-  /// reclaim that space, or if it releases the start of the log or deletes at least 256 KiB.
-  package func justifiesScarceSpace(_ payload: Bytes, at time: LogTime) -> Bool {
-    guard logUsage.firstIndex != nil,
-      let transaction = try? CommittedTransaction(decoding: payload.span)
-    else { return true }
-    var copy = self
-    _ = copy.apply(transaction, at: appliedIndex + 1, time: time, isAwaited: false)
-    let freed = usedBytes - copy.usedBytes + logUsage.liveBytes - copy.logUsage.liveBytes
-    return copy.logUsage.firstIndex != logUsage.firstIndex || freed >= 256 << 10
   }
 
   /// Applies a transaction. As in Redis, a failed command does not stop the remaining commands.

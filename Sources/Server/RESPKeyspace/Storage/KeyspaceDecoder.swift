@@ -49,6 +49,7 @@ package struct KeyspaceDecoder {
   package mutating func finish() throws(FormatError) -> Keyspace {
     finishKey()
     try require(keyspace.logUsage.extents.allSatisfy { $0.liveBytes > 0 }, "extent without records")
+    keyspace.logUsage.summarize()
     return keyspace
   }
 

@@ -128,29 +128,31 @@ extension Keyspace {
     PendingReply.evaluate(replies, bytesMax, stepsMax, emit)
   }
 
-  /// Like `execute`, for a keyspace that is over its memory limit. The writes are rejected.
-  package func executeWithoutGrowth(_ requests: [Request], bytesMax: Int, _ emit: (Reply) -> Void) {
+  /// Like `execute`, but rejects the writes with `error`, or else for lack of memory.
+  package func executeWithoutGrowth(
+    _ requests: [Request], error: Reply? = nil, bytesMax: Int, _ emit: (Reply) -> Void
+  ) {
     let replies = requests.lazy.map {
-      $0.isWrite ? .ready(resolve(cached: rejection(of: $0))) : deferReads($0)
+      $0.isWrite ? .ready(resolve(cached: rejection(of: $0, with: error))) : deferReads($0)
     }
     PendingReply.evaluate(replies, bytesMax, .max, emit)
   }
 
-  private func rejection(of request: Request) -> Reply {
-    let error = CommandError.outOfMemory
-    // `OOM` means "not executed", so the retry of an executed request must get its own reply.
+  private func rejection(of request: Request, with reply: Reply?) -> Reply {
+    let error = reply ?? CommandError.outOfMemory.reply
+    // The error means "not executed", so the retry of an executed request must get its own reply.
     switch request {
     case .exec(_, let options):
-      return options.session.flatMap(replyToRetry)
-        ?? .error("EXECABORT Transaction discarded because of: \(error.message)")
+      return options.session.flatMap(replyToRetry) ?? reply
+        ?? .error("EXECABORT Transaction discarded because of: \(CommandError.outOfMemory.message)")
     case .command(let arguments):
       switch try? Command(arguments) {
       case .write(.session(.perform(_, let number)))?:
-        return replyToRetry(of: number) ?? error.reply
+        return replyToRetry(of: number) ?? error
       // Consumers create their group when they start, and must be able to drain a full keyspace.
       case .write(.group(let command))? where isRedundant(command):
         return CommandError.groupExists.reply
-      default: return error.reply
+      default: return error
       }
     }
   }

@@ -23,23 +23,6 @@ package struct ExecOptions: Hashable, Sendable {
 }
 
 extension Request {
-  /// Whether any command of the request can add data. See `WriteCommand.canGrow`. This parses the
-  /// commands, so avoid it on the hot path.
-  package var canGrow: Bool { containsWrite(where: \.canGrow) }
-
-  /// Whether any command of the request deletes keys or records. This parses the commands.
-  package var hasDeletion: Bool { containsWrite(where: \.isDeletion) }
-
-  private func containsWrite(where predicate: (WriteCommand) -> Bool) -> Bool {
-    func matches(_ arguments: [[UInt8]]) -> Bool {
-      if case .write(let write)? = try? Command(arguments) { predicate(write) } else { false }
-    }
-    return switch self {
-    case .command(let arguments): matches(arguments)
-    case .exec(let commands, _): commands.contains(where: matches)
-    }
-  }
-
   /// Whether any command of the request, which must be valid, is a write.
   package var isWrite: Bool {
     // `RAFT SESSION` is the only command that is not a `KeyCommand`.

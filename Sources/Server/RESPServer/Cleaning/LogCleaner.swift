@@ -24,16 +24,9 @@ final class LogCleaner: @unchecked Sendable {
   private var ownEntries: ClosedRange<LogIndex>?
   /// The number of consecutive steps that failed because of their records.
   private var failureCount = 0
-  /// The end of the newest complete segment at the last check.
-  private var checkedIndex: LogIndex = 0
-  /// The number of checks since a segment was last completed, up to `quietChecksMax`.
-  private var quietChecks = quietChecksMax
 
-  /// The delay after a new segment is the policy's interval, halved this many times.
-  private static let quietChecksMax = 4
-
-  /// The most that an entry's frame, padding and sync marker add to its size on disk.
-  private static let entryOverheadBytes = 3 * Layout.page
+  /// The delay before a step is repeated for which a snapshot must first free space.
+  private static let retryInterval = Duration.milliseconds(10)
 
   init(
     _ node: ReplicatedStateMachine<KeyspaceMachine>, on host: any NodeHost, loader: RecordLoader,
@@ -54,30 +47,22 @@ final class LogCleaner: @unchecked Sendable {
 
   private func checkLater() {
     guard let node, node.outcome == nil else { return }
-    // A fast writer can fill a small quota within one interval, so check sooner while the log grows.
-    let last = node.runtime.logSpace?.segments.last?.lastIndex ?? 0
-    let hasGrown = exchange(&checkedIndex, with: last) < last
-    quietChecks = hasGrown ? 0 : min(quietChecks + 1, Self.quietChecksMax)
-    let delay =
-      failureCount > 0
-      ? policy.interval * (1 << min(failureCount, 4))
-      : policy.interval / (1 << (Self.quietChecksMax - quietChecks))
+    let delay = failureCount > 0 ? .seconds(1 << min(failureCount, 4)) : policy.interval
     host.execute(at: host.now + delay) { [self] in check() }
   }
 
-  /// Selects records to relocate, if that is worthwhile.
+  /// Selects records to relocate, if the node asks for that.
   private func check() {
     guard let node, let term = node.runtime.leaderTerm,
-      let space = node.runtime.logSpace,
-      space.relocationBytesMax > 2 * Self.entryOverheadBytes
-    else { return checkLater() }
-    let stepBytes = min(
-      policy.stepBytes, space.relocationBytesMax / 2,
-      node.configuration.options.engine.entryBytesMax / 2)
+      let goal = node.runtime.cleaningGoal(slackBytes: policy.slackBytes)
+    else {
+      setFailureCount(0)
+      return checkLater()
+    }
+    let bytes = min(goal.bytes, policy.planBytes)
+    let stepBytes = min(policy.stepBytes, node.configuration.options.engine.entryBytesMax / 2)
     node.readImmediately { [self, ownEntries] result in
-      guard let keyspace = try? result.get().keyspace,
-        let bytes = bytesToRelocate(from: keyspace, in: space)
-      else {
+      guard let keyspace = try? result.get().keyspace else {
         host.execute { [self] in checkLater() }
         return
       }
@@ -85,7 +70,7 @@ final class LogCleaner: @unchecked Sendable {
       host.execute(on: .snapshots) { [self] in
         var steps = keyspace.planRelocation(bytesMax: bytes)?.split(bytesMax: stepBytes) ?? []
         // Records that were just packed cannot be packed any better.
-        if let ownEntries, keyspace.appliedIndex == ownEntries.upperBound,
+        if !goal.isNeeded, let ownEntries, keyspace.appliedIndex == ownEntries.upperBound,
           let oldest = steps.first?.records.first, ownEntries.contains(oldest.location.index)
         {
           steps = []
@@ -97,14 +82,10 @@ final class LogCleaner: @unchecked Sendable {
     }
   }
 
-  private func bytesToRelocate(from keyspace: Keyspace, in space: LogSpace) -> Int? {
-    let extents = keyspace.logUsage.extents.map { ($0.firstIndex, $0.liveBytes) }
-    return policy.bytesToRelocate(of: extents, in: space).map { min($0, policy.planBytes) }
-  }
-
   /// Loads and proposes the first of `steps`, and continues with the others.
   private func load(_ steps: ArraySlice<Relocation>, in term: Term) {
-    guard let step = steps.first else { return check() }
+    guard let step = steps.first, node?.runtime.cleaningGoal(slackBytes: policy.slackBytes) != nil
+    else { return check() }
     let start = host.now
     loader.load(step.records.map(\.location)) { [self] result in
       switch result {
@@ -119,17 +100,16 @@ final class LogCleaner: @unchecked Sendable {
   ) {
     let payload = steps[steps.startIndex].encoded(bodies: bodies)
     let (count, bytes) = (bodies.count, payload.count)
-    // Without space, wait for the snapshot that deletes the segments emptied so far.
-    guard let node, let space = node.runtime.logSpace,
-      bytes + Self.entryOverheadBytes <= space.relocationBytesMax
-    else { return checkLater() }
-    node.perform(payload: payload, fence: term, freesSpace: true, isCopy: true) { [self] result in
+    let options = ProposalOptions(fence: term, spaceUse: .cleaning)
+    node?.perform(payload: payload, options: options) { [self] result in
       host.execute { [self] in
         switch result {
         case .success(let output):
           didRelocate(count, bytes: bytes, at: output.index)
           let time = start + .seconds(bytes) / policy.bytesPerSecond
           host.execute(at: max(time, host.now)) { [self] in load(steps.dropFirst(), in: term) }
+        case .failure(let error) where error.code == .overloaded:
+          host.execute(at: host.now + Self.retryInterval) { [self] in load(steps, in: term) }
         case .failure(let error): fail(error, isCausedByRecords: error.code == .tooLarge)
         }
       }
@@ -139,7 +119,7 @@ final class LogCleaner: @unchecked Sendable {
   private func didRelocate(_ count: Int, bytes: Int, at index: LogIndex) {
     let first = ownEntries.flatMap { $0.upperBound + 1 == index ? $0.lowerBound : nil }
     ownEntries = (first ?? index)...index
-    failureCount = 0
+    setFailureCount(0)
     relocatedRecords.increment(by: count)
     relocatedBytes.increment(by: bytes)
   }
@@ -153,8 +133,14 @@ final class LogCleaner: @unchecked Sendable {
           "cannot relocate stream records; the log grows until they are repaired or deleted",
           metadata: ["error": "\(error)"])
       }
-      failureCount += 1
+      setFailureCount(failureCount + 1)
     }
     checkLater()
+  }
+
+  /// Deleting the unreadable records is the remedy, so requests must not wait for this cleaner.
+  private func setFailureCount(_ count: Int) {
+    guard exchange(&failureCount, with: count) != count else { return }
+    node?.runtime.setCleanerBlocked(count > 0)
   }
 }

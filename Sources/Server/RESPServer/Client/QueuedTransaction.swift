@@ -40,10 +40,9 @@ struct QueuedTransaction {
     if let reply { precomputedReplies.append((count, reply)) } else { commands.append(command) }
     memoryBytes += command.memoryBytes
     argumentCount += command.count
-    if case .read(let read)? = parsed, read.isScan { demand.hasScan = true }
-    guard case .write(let write)? = parsed else { return }
-    demand.add(write)
-    isWrite = true
+    guard let parsed else { return }
+    demand.add(parsed)
+    if parsed.isWrite { isWrite = true }
   }
 
   /// Throws if the transaction is too large for one log entry.

@@ -59,6 +59,11 @@ package struct StatusFields: Sendable {
     }
     add("memory_full", yes: isMemoryFull)
     add("disk_full", yes: storage.isDiskFull)
+    if let capacity = storage.capacityBytes, let threshold = storage.thresholdBytes {
+      add("space_capacity", capacity)
+      add("space_live", storage.liveBytes)
+      add("space_threshold", threshold)
+    }
     add("unrepaired", storage.unrepairedFileCount)
     if !status.differingReplicas.isEmpty {
       add("differing", status.differingReplicas.map(String.init).joined(separator: ","))

@@ -151,6 +151,14 @@ struct ConnectionStateMachine: ~Copyable {
   var unparsedBytes: Int { inbox.unparsedBytes }
   /// Whether any reply of a finished operation has not been handed to the caller.
   var hasUnsentReplies: Bool { !outbox.isBacklogEmpty || remainder != nil || isEvaluatingReplies }
+  /// The first entry that holds a record of those replies, or `nil` while that is unknown.
+  var firstUnsentIndex: LogIndex? {
+    var index = outbox.firstIndex
+    if case .replies(let replies, _)? = remainder {
+      for reply in replies { reply.forEachRecordList { index = min(index, $0.indexMin) } }
+    }
+    return isEvaluatingReplies ? nil : index
+  }
   /// Whether reading has paused because of the requests that wait to be processed.
   var isInputFull: Bool { inbox.unparsedBytes >= Self.unparsedBytesMax }
   /// Whether a part of a large reply has been sent, and the rest is in memory.
@@ -217,7 +225,9 @@ struct ConnectionStateMachine: ~Copyable {
   mutating func confirmWatch(at version: LogIndex) { client.watches.confirm(at: version) }
 
   /// Takes back the last requests of the batch in flight, to be executed after its replies.
-  mutating func postpone(_ batch: RequestBatch) { postponed = batch }
+  mutating func postpone(_ batch: RequestBatch) {
+    postponed = postponed.map { RequestBatch(batch.requests + $0.requests) } ?? batch
+  }
 
   /// Recycles a buffer that has been written to the channel.
   mutating func reuse(_ sent: consuming ByteBuffer) { outbox.reuse(sent) }

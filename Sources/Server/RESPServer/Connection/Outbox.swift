@@ -1,5 +1,6 @@
 import DequeModule
 import LogBuffers
+import LogFormat
 import NIOCore
 
 /// The replies that have not yet been written to a client's channel.
@@ -37,6 +38,13 @@ struct Outbox {
   /// The reply whose next part must be loaded before anything else can be encoded.
   var awaitedReply: StreamedReply? {
     if case .streamed(let reply)? = backlog.first { reply } else { nil }
+  }
+
+  /// The first entry that holds a record that has yet to be loaded.
+  var firstIndex: LogIndex {
+    backlog.reduce(.max) {
+      if case .streamed(let reply) = $1 { min($0, reply.firstIndex) } else { $0 }
+    }
   }
 
   /// Adds the pieces of the next part of `awaitedReply`.

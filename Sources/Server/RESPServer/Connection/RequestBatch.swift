@@ -1,4 +1,5 @@
 import LogBuffers
+import LogFormat
 import RESPKeyspace
 
 /// Consecutive requests from one client that execute together, in arrival order.
@@ -11,6 +12,7 @@ struct RequestBatch {
   private(set) var memoryBytes = 0
   private var argumentCount = 0
   private var deliveryBytes = 0
+  private var storedReplyBytes = 0
   /// Set for a transaction, which is always alone in its batch and can be too long to parse again.
   private var transactionDemand: WriteDemand?
 
@@ -18,16 +20,24 @@ struct RequestBatch {
   private static let bytesMax = 256 << 10
   private static let countMax = 1024
   private static let deliveryBytesMax = 4 << 20
+  private static let storedReplyBytesMax = 1 << 20
 
   init() {}
 
-  /// Creates a batch from valid commands.
+  /// Creates a batch from valid requests.
   init(_ requests: some Sequence<Request>) {
     for request in requests {
-      guard case .command(let arguments) = request else {
-        preconditionFailure("a transaction is never split from its batch")
+      switch request {
+      case .command(let arguments): add(arguments, isWrite: request.isWrite)
+      case .exec(let commands, let options):
+        var transaction = QueuedTransaction()
+        for command in commands {
+          transaction.add(command, parsed: try? Command(command), reply: nil)
+        }
+        transaction.setWatches(options.watches)
+        if let session = options.session { transaction.setSession(session) }
+        add(transaction)
       }
-      add(arguments, isWrite: request.isWrite)
     }
   }
 
@@ -35,9 +45,12 @@ struct RequestBatch {
     memoryBytes += arguments.memoryBytes
     argumentCount += arguments.count
     let position = SessionRequest.matches(arguments) ? 4 : 0
+    guard position < arguments.count else { return }
     // Avoid parsing other commands. XREADGROUP and XAUTOCLAIM both have ten letters.
-    guard position < arguments.count, arguments[position].count == 10 else { return }
-    deliveryBytes += Self.demand(of: arguments).deliveryBytes
+    guard position > 0 || arguments[0].count == 10 else { return }
+    let demand = Self.demand(of: arguments)
+    deliveryBytes += demand.deliveryBytes
+    if position > 0, demand.returnsValues { storedReplyBytes += Self.storedReplyBytesMax }
   }
 
   private static func demand(of arguments: [[UInt8]]) -> WriteDemand {
@@ -53,6 +66,30 @@ struct RequestBatch {
     } else {
       transactionDemand!
     }
+  }
+
+  /// The most that the batch adds to a snapshot, apart from its arguments.
+  var stateBytes: Int { deliveryBytes + storedReplyBytes }
+
+  /// Returns the longest run of the first `count` requests whose writes use the disk in the same way.
+  /// It ends once its deliveries can be large. This parses the commands.
+  func run(ofFirst count: Int) -> (count: Int, use: SpaceUse) {
+    var (use, stateBytes) = (SpaceUse?.none, 0)
+    let run = requests[..<count].prefix { request in
+      guard isWrite(request) else { return true }
+      let isInSession =
+        switch request {
+        case .command(let arguments): SessionRequest.matches(arguments)
+        case .exec(_, let options): options.session != nil
+        }
+      let demand = demand(of: request)
+      let next = demand.spaceUse(isInSession: isInSession)
+      guard use == nil || use == next && stateBytes < Self.storedReplyBytesMax else { return false }
+      use = next
+      stateBytes += demand.deliveryBytes + (demand.returnsValues ? Self.storedReplyBytesMax : 0)
+      return true
+    }
+    return (run.count, use ?? .deletion)
   }
 
   /// Returns whether one of the requests writes, without parsing a transaction again.
@@ -90,6 +127,9 @@ struct RequestBatch {
     argumentCount += transaction.argumentCount
     deliveryBytes += transaction.demand.deliveryBytes
     transactionDemand = transaction.demand
+    if transaction.options.session != nil, transaction.demand.returnsValues {
+      storedReplyBytes = Self.storedReplyBytesMax
+    }
     requests.append(.exec(transaction.commands, transaction.options))
     if transaction.isWrite { isWrite = true }
   }

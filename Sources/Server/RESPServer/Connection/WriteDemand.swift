@@ -1,3 +1,4 @@
+import LogFormat
 import RESPKeyspace
 
 /// What the writes among some commands ask of the keyspace.
@@ -19,16 +20,36 @@ struct WriteDemand {
   }
 
   /// Whether a command examines an amount of data that its arguments do not limit.
-  var hasScan = false
+  private(set) var hasScan = false
   private(set) var growth = Growth.nothing
   /// The memory that group reads and claims can add to the keyspace. It also stands for their work.
   private(set) var deliveryBytes = 0
   /// The number of groups and records that the commands look up, even if they change nothing.
   private(set) var lookupCount = 0
+  /// Whether a command reads values, which a session would store in its reply.
+  private(set) var returnsValues = false
+  private(set) var hasRecords = false
+  private var opensSession = false
+
+  /// What the commands do to the disk. `isInSession` applies to a transaction as a whole.
+  func spaceUse(isInSession: Bool) -> SpaceUse {
+    if growth == .data { return .growth }
+    return growth > .nothing || opensSession || isInSession && returnsValues ? .delivery : .deletion
+  }
+
+  mutating func add(_ command: Command) {
+    switch command {
+    case .read(let read): (hasScan, returnsValues) = (hasScan || read.isScan, true)
+    case .write(let write): add(write)
+    }
+  }
 
   mutating func add(_ write: WriteCommand) {
     if write.canGrow { growth = .data }
+    if write.repliesWithStoredValue { returnsValues = true }
     switch write {
+    case .appendToStream: hasRecords = true
+    case .session(.open): opensSession = true
     case .session(.perform(let inner, _)): add(inner)
     case .readGroup(let read):
       growth = max(growth, read.addsPendingRecords ? .pendingRecords : .consumers)

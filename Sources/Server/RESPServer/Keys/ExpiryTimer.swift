@@ -19,8 +19,6 @@ final class ExpiryTimer: @unchecked Sendable {
 
   /// The least time between two proposals.
   private static let interval = Duration.milliseconds(10)
-  /// The same while the disks are full, when each entry uses the space for deletions.
-  private static let fullDiskInterval = Duration.seconds(1)
   /// The delay after a failed proposal, and between a follower's checks whether it leads.
   private static let retryInterval = Duration.milliseconds(100)
   /// The longest wait, because the log's time can jump.
@@ -43,10 +41,9 @@ final class ExpiryTimer: @unchecked Sendable {
     }
     isProposing = true
     let payload = Transaction(requests: []).encoded
-    let isFull = node.runtime.logSpace?.pressure == .full
-    node.performWithoutGrowth(payload, fence: term) { [self] result in
-      let hasFailed = (try? result.get()) == nil
-      let delay = isFull ? Self.fullDiskInterval : hasFailed ? Self.retryInterval : Self.interval
+    let options = ProposalOptions(fence: term, spaceUse: .deletion)
+    node.perform(payload: payload, options: options) { [self] result in
+      let delay = (try? result.get()) == nil ? Self.retryInterval : Self.interval
       host.execute { [self] in
         host.execute(at: host.now + delay) { [self] in
           isProposing = false

@@ -45,7 +45,9 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
 
   /// The oldest entry that may hold a live stream record.
   package var firstRetainedIndex: LogIndex? { keyspace.logUsage.firstIndex }
-  package var snapshotBytesEstimate: Int { keyspace.snapshotBytesEstimate }
+  package var liveData: LiveData {
+    LiveData(snapshotBytes: keyspace.snapshotBytesEstimate, extents: keyspace.logUsage.summary)
+  }
 
   /// Applies a transaction, a relocation or a session reset. A payload that is not a server entry
   /// has no effect.

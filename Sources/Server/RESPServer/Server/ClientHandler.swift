@@ -64,6 +64,7 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
   private var reservedPartBytes = 0
   /// Keeps the records of the unsent replies in the log.
   private var pin: LogPin?
+  private var nextPinAdvance = Duration.zero
   /// The next part of a long reply, while it waits for the client to read the earlier parts.
   private var pausedReply: StreamedReply?
   /// Whether the rest of a large value waits for the client to read its start.
@@ -427,14 +428,31 @@ final class ClientHandler: ChannelDuplexHandler, @unchecked Sendable {
       return service.log.runtime.retryLater { [self] in loadPart(of: reply, waitingSince: start) }
     }
     (chargedBytes, reservedPartBytes) = (chargedBytes + bytes, bytes)
+    loadReservedPart(of: reply)
+  }
+
+  private func loadReservedPart(of reply: StreamedReply) {
     let loader = service.keyspaceServices.loader
     reply.loadPart(using: loader, isWanted: { [self] in !connection.isClosed }) { [self] bodies in
-      service.turns.run(in: .clients) { [self] in addPart(of: reply, bodies) }
+      guard case .failure(let failure) = bodies, failure.cause.code == .trimmed else {
+        return service.turns.run(in: .clients) { [self] in addPart(of: reply, bodies) }
+      }
+      // The pin has yielded or expired.
+      service.log.readImmediately { [self] machine in
+        let hasMoved = (try? reply.relocatePart(in: machine.get().keyspace)) ?? false
+        service.deliver { [self] in
+          if hasMoved { loadReservedPart(of: reply) } else { addPart(of: reply, bodies) }
+        }
+      }
     }
   }
 
   private func addPart(of reply: StreamedReply, _ bodies: Result<[Bytes], RecordLoader.Failure>) {
     reservedPartBytes = 0
+    if reply.hasStarted, service.host.now >= nextPinAdvance {
+      nextPinAdvance = service.host.now + .milliseconds(500)
+      if let index = connection.firstUnsentIndex { pin?.advance(to: index) }
+    }
     switch bodies.flatMap(reply.encodePart) {
     case .success(let part): connection.addPart(part.map { .large($0) }, isLast: reply.isComplete)
     case .failure(let error) where !reply.hasStarted:

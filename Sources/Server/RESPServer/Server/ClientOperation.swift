@@ -72,24 +72,9 @@ final class ClientOperation: @unchecked Sendable {
 
   /// Set this before `start` if the work is that of a `NarrowedRead`.
   var narrowedRead: NarrowedRead?
-  /// The state of a write that was rejected for lack of space.
-  private var spaceWait: SpaceWait?
-
-  private final class SpaceWait {
-    let error: Reply
-    let deletions: DeletionEntry?
-    /// The time at which the requests that add data fail.
-    var deadline: Duration
-    /// Whether the attempts propose `deletions` instead of the original entry.
-    var proposesDeletions = false
-    /// Whether the latest attempt counts toward `exemptDeletionsMax`.
-    var isExempt = false
-
-    init(_ deletions: DeletionEntry?, error: Reply, deadline: Duration) {
-      (self.error, self.deadline) = (error, deadline)
-      self.deletions = deletions
-    }
-  }
+  private var options = ProposalOptions()
+  /// Whether `options` has the write's true use of space, instead of assuming growth.
+  private var isClassified = false
 
   private enum AttemptResult {
     case success(Output)
@@ -106,10 +91,7 @@ final class ClientOperation: @unchecked Sendable {
 
   /// From this size, parsing a batch, encoding it and copying it to the log take a turn each.
   static let largeBatchBytesMin = 1 << 20
-  /// The number of small deletions that a node accepts without a margin for them. Another process
-  /// can fill the disk at once, and the first deletions after that should not fail.
-  private static let exemptDeletionsMax = 16
-  /// How long a write waits for space, which is enough for a peer with space to become the leader.
+  /// How long writes wait on full disks, which is enough for a peer with space to become the leader.
   private static let spaceTimeout = Duration.seconds(1)
 
   /// Creates an operation. For `EXEC`, pass the queued `transaction` so that its precomputed
@@ -134,15 +116,7 @@ final class ClientOperation: @unchecked Sendable {
     switch work {
     case .admit(let batch): proceed(with: batch, service.admission.decide(batch))
     case .write(let entry, _):
-      guard let wait = spaceWait, wait.proposesDeletions, let deletions = wait.deletions else {
-        return service.log.perform(payload: entry) { [self] in handleWriteResult($0) }
-      }
-      wait.isExempt =
-        deletions.hasDeletion && service.admission.exemptDeletionCount < Self.exemptDeletionsMax
-        && !service.log.runtime.hasDeletionMargin
-      service.log.performWithoutGrowth(deletions.payload, exempt: wait.isExempt) { [self] in
-        handleWriteResult($0)
-      }
+      service.log.perform(payload: entry, options: options) { [self] in handleWriteResult($0) }
     case .poll(let request, _, _) where request.batch.isWrite:
       service.log.attemptRead { [self] in executeRead(on: $0) }
     case .read, .poll, .watch:
@@ -179,14 +153,23 @@ final class ClientOperation: @unchecked Sendable {
 
   func proceed(with batch: RequestBatch, _ decision: WriteAdmission.Decision) {
     switch decision {
-    case .propose(let count, let reservedBytes):
+    case .propose(var count, let reservedBytes):
       admittedBytes = reservedBytes
+      isClassified = isClassified || service.host.now < service.admission.spaceShortageEnd
+      if isClassified { (count, options.spaceUse) = batch.run(ofFirst: count) }
       var admitted = batch
       if let rest = batch.remainder(after: count) {
         client.postpone(rest)
         admitted = RequestBatch(batch.requests[..<count])
       }
-      work = .write(admitted.encodeEntry(), count: count)
+      let entry = admitted.encodeEntry()
+      work = .write(entry, count: count)
+      options.stateBytes = admitted.stateBytes
+      if entry.count > service.batchBytesMax,
+        admitted.requests.contains(where: { admitted.demand(of: $0).hasRecords })
+      {
+        options.spaceUse = .records
+      }
       isSlowWrite = admitted.isSlow
       if isSlowWrite { return service.admission.beginSlowWrite(retry) }
       guard admitted.memoryBytes >= Self.largeBatchBytesMin else { return start() }
@@ -213,20 +196,18 @@ final class ClientOperation: @unchecked Sendable {
   }
 
   /// Rejects the writes among the first `requests` of a batch, and executes the reads.
-  private func reject(_ requests: [Request], of batch: RequestBatch, _ machine: KeyspaceMachine)
-    -> Output
-  {
+  private func reject(
+    _ requests: [Request], of batch: RequestBatch, _ machine: KeyspaceMachine, error: Reply? = nil
+  ) -> Output {
     makeOutput(for: batch) { emit in
-      machine.keyspace.executeWithoutGrowth(requests, bytesMax: ReplyBuilder.bytesMax, emit)
+      machine.keyspace.executeWithoutGrowth(
+        requests, error: error, bytesMax: ReplyBuilder.bytesMax, emit)
     }
   }
 
   private func handleWriteResult(_ result: Result<KeyspaceMachine.Output, ReplicatedLogError>) {
     switch result {
     case .success(var output):
-      if let wait = spaceWait, wait.proposesDeletions, let deletions = wait.deletions {
-        output.replies = deletions.merge(output.replies, error: wait.error)
-      }
       if let narrowedRead, case .ready(let reply) = output.replies[0] {
         output.replies[0] = .ready(narrowedRead.complete(reply))
       }
@@ -364,6 +345,7 @@ final class ClientOperation: @unchecked Sendable {
       service.admission.synchronize(with: usage, at: service.host.now)
       wasChecked = true
       if let output { finish(with: output) } else { retry() }
+    case .failure(let failure) where failure.isLackOfSpace: handleLackOfSpace(failure)
     case .failure(let failure):
       let error = service.log.runtime.explain(failure)
       guard !shouldRetry(after: error) else { return retryLater() }
@@ -377,11 +359,7 @@ final class ClientOperation: @unchecked Sendable {
     if output.replies.isEmpty, output.remainder != nil {
       return hasTimedOut ? fail(with: .noReplyMemory) : retryLater()
     }
-    if spaceWait?.isExempt == true {
-      service.admission.exemptDeletionCount += 1
-    } else if output.index > 0, spaceWait == nil {
-      service.admission.exemptDeletionCount = 0
-    }
+    if output.index > 0, options.spaceUse == .growth { service.admission.fullSince = nil }
     releaseAdmission()
     client.finish(ticket, output)
   }
@@ -406,22 +384,37 @@ final class ClientOperation: @unchecked Sendable {
     guard [.notLeader, .storage, .inactiveVersion].contains(error.code),
       service.log.outcome == nil, !error.isFromRemovedNode
     else { return false }
-    guard error.code == .storage, case .write(let entry, _) = work else { return !hasTimedOut }
-    let now = service.host.now
-    let wait =
-      spaceWait
-      ?? SpaceWait(
-        DeletionEntry(entry),
-        error: error.reply, deadline: now + Self.spaceTimeout)
-    spaceWait = wait
-    guard !wait.proposesDeletions else {
-      return !hasTimedOut && error.message != ReplicatedLogError.onlyLargeDeletions.message
+    return !hasTimedOut
+  }
+
+  /// Proposes the write again, or the part of it that needs less space, or rejects it.
+  private func handleLackOfSpace(_ error: ReplicatedLogError) {
+    guard case .write(let entry, _) = work else { preconditionFailure("only writes need space") }
+    let (admission, now) = (service.admission, service.host.now)
+    var batch: RequestBatch { RequestBatch(try! Transaction(decoding: entry).requests) }
+    admission.spaceShortageEnd = now + Self.spaceTimeout
+    guard exchange(&isClassified, with: true) else {
+      releaseAdmission()
+      work = .admit(batch)
+      return retry()
     }
-    // All nodes take their snapshots at about the same time, so the leader may soon have space.
-    if service.log.runtime.isTakingSnapshot { wait.deadline = now + Self.spaceTimeout }
-    if !hasTimedOut, now < wait.deadline, wait.deletions?.omitted.isEmpty != true { return true }
-    wait.proposesDeletions = wait.deletions != nil
-    return wait.proposesDeletions
+    let addsData = options.spaceUse == .growth || options.spaceUse == .records
+    var waits = error.code == .overloaded && !(addsData && hasTimedOut)
+    if error.code == .storage {
+      admission.fullSince = admission.fullSince ?? now
+      waits =
+        !hasTimedOut
+        && (options.spaceUse == .deletion || now < admission.fullSince! + Self.spaceTimeout)
+    }
+    guard !waits else { return retryLater() }
+    service.log.attemptRead { [self, batch] result in
+      switch result {
+      case .success(let machine):
+        finishAttempt(
+          with: .success(reject(batch.requests, of: batch, machine, error: error.reply)))
+      case .failure(let error): finishAttempt(with: .failure(error))
+      }
+    }
   }
 
   private func retryLater() { service.log.runtime.retryLater(retry) }

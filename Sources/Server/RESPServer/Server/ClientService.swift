@@ -20,6 +20,8 @@ package final class ClientService: Sendable {
   let turns: TurnScheduler
   let options: ServerOptions
   let logger: Logger
+  /// An entry of up to this size is never too large for the disks.
+  let batchBytesMax: Int
   let clients: ClientRegistry
   let sentinel: SentinelService
   let admission: WriteAdmission
@@ -44,6 +46,7 @@ package final class ClientService: Sendable {
     var options = options
     options.maxmemory = log.configuration.options.stateBytesMax
     (self.log, self.host, self.options, self.logger) = (log, host, options, logger)
+    batchBytesMax = log.configuration.options.engine.batchBytesMax
     startedAt = host.now
     clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax, turns)
     sentinel = SentinelService(log, on: host, options, clients)

@@ -18,12 +18,11 @@ protocol ServerRuntime: Sendable {
   var currentStatus: Status? { get }
   var currentReadiness: Readiness? { get }
 
-  // For expiry, log cleaning and writes to a full disk.
+  // For expiry and log cleaning.
   var time: LogTime { get }
   var leaderTerm: Term? { get }
-  var logSpace: LogSpace? { get }
-  var hasDeletionMargin: Bool { get }
-  var isTakingSnapshot: Bool { get }
+  func cleaningGoal(slackBytes: Int) -> (bytes: Int, isNeeded: Bool)?
+  func setCleanerBlocked(_ isBlocked: Bool)
 
   // For loading stream records from the log.
   var host: any NodeHost { get }

@@ -39,8 +39,11 @@ final class WriteAdmission: @unchecked Sendable {
   private var slow = (count: 0, waiting: Deque<() -> Void>())
   private var isResumeScheduled = false
   private var nextWarningTime = Duration.zero
-  /// The deletions that have bypassed the check for scarce disk space since a write last had space.
-  var exemptDeletionCount = 0
+  /// Until this time, writes are classified by their use of the disk. That takes parsing, and only
+  /// writes of one kind share a batch, so it starts with the first rejection for lack of space.
+  var spaceShortageEnd = Duration.zero
+  /// When the disks were first found to be full, unless data has been added since.
+  var fullSince: Duration?
 
   /// The highest value of the window, which is otherwise a sixteenth of the limit. The window caps
   /// `reservedBytes`. Nodes do not see each other's writes in flight, so it bounds their overshoot.

@@ -17,6 +17,8 @@ final class StreamedReply: @unchecked Sendable {
   private var lists: Deque<(offset: Int, records: RecordList)> = []
   /// The records of the next part. Each is preceded by `frame` up to its offset.
   private var part: [(offset: Int, record: RecordList.Element)] = []
+  /// The streams of `part`, each with the position of its first record.
+  private var sources: [(start: Int, source: RecordList.Source)] = []
   private var partBodyBytes = 0
   private let version: ProtocolVersion
   let estimatedSize: Int
@@ -49,6 +51,7 @@ final class StreamedReply: @unchecked Sendable {
     while !lists.isEmpty, !isPartFull, lists[0].offset <= frameOffset + Self.partBytes {
       let offset = lists[0].offset
       var list = lists.removeFirst().records
+      sources.append((part.count, list.source))
       while let record = list.next() {
         part.append((offset, record))
         partBodyBytes += Int(record.location?.size ?? 0)
@@ -58,6 +61,28 @@ final class StreamedReply: @unchecked Sendable {
       }
     }
     return partBodyBytes + 64 * part.count + 64
+  }
+
+  /// The first entry that holds a record of the remaining parts.
+  var firstIndex: LogIndex {
+    let first = part.reduce(LogIndex.max) { min($0, $1.record.location?.index ?? .max) }
+    return lists.reduce(first) { min($0, $1.records.remainingIndexMin) }
+  }
+
+  /// Looks up the records of the prepared part again, and returns whether the cleaner has moved any.
+  ///
+  /// This runs on the state machine lane, while the event loop waits for the part.
+  func relocatePart(in keyspace: Keyspace) -> Bool {
+    var (hasMoved, rest) = (false, sources[...])
+    for i in part.indices {
+      while rest.dropFirst().first?.start ?? .max <= i { rest.removeFirst() }
+      guard let old = part[i].record.location,
+        let new = keyspace.location(of: part[i].record.id, in: rest.first!.source),
+        new.index > old.index
+      else { continue }
+      (part[i].record.location, hasMoved) = (new, true)
+    }
+    return hasMoved
   }
 
   /// Describes the failure to load or encode the prepared part. An operator may delete the records
@@ -70,7 +95,7 @@ final class StreamedReply: @unchecked Sendable {
     let ids = rest.prefix { isUnreadable($0) && $0.offset == rest.first?.offset }.map(\.record.id)
     var records = ids.first.map { "record \($0)" } ?? "records"
     if ids.count > 1 { records = "records \(ids[0]) to \(ids[ids.count - 1])" }
-    // Records can move to newer entries while a reply waits for a slow client.
+    // Records can be deleted while a reply waits for a slow client.
     let reason =
       failure.cause.code == .trimmed
       ? "the log no longer holds them at entry \(failure.entries.lowerBound); read them again, "
@@ -97,6 +122,7 @@ final class StreamedReply: @unchecked Sendable {
     var pieces: [Bytes] = []
     let records = exchange(&part, with: [])
     partBodyBytes = 0
+    sources.removeAll(keepingCapacity: true)
     var nextBody = 0
     for (offset, (id, location)) in records {
       if offset > frameOffset { writeFrame(upTo: offset, to: &writer) }

@@ -50,6 +50,9 @@ void raftlog_thread_join(raftlog_thread thread);
 /// Detaches a thread. The thread must not have been joined or detached.
 void raftlog_thread_detach(raftlog_thread thread);
 
+/// Returns nonzero if the file system of `path` has no inode for another file.
+int raftlog_lacks_inodes(const char *path);
+
 /// Returns the number of bytes available on the file system of `path`, or UINT64_MAX if unknown.
 uint64_t raftlog_free_bytes(const char *path);
 

@@ -85,8 +85,8 @@ public struct EngineOptions: Sendable {
   ///
   /// An append that would exceed the quota fails with `LogError.Code.quotaExceeded`. The quota must
   /// cover four initial segments, the reserve and two manifests, which is just over 6 MiB by
-  /// default. Segments stop growing at one sixteenth of the quota, or at `initialSegmentBytes` if
-  /// that is larger.
+  /// default. Segments stop growing at a 64th of the quota or the disk, or at `initialSegmentBytes`
+  /// if that is larger.
   ///
   /// Actual disk usage can be higher. The quota does not limit the data that crash recovery copies
   /// (at most one segment), the temporary file of a manifest rewrite, repair or repack, or the

@@ -76,7 +76,7 @@ extension LogEngine {
     failQueuedWrites(
       LogError(
         .quotaExceeded,
-        "quota exceeded: the log uses \(diskBytes) of \(options.bytesMax ?? 0) bytes and needs a "
+        "quota exceeded: the log uses \(diskBytes) of \(quota) bytes and needs a "
           + "new segment; trim the log or raise the quota"), [])
     return nil
   }
@@ -87,7 +87,9 @@ extension LogEngine {
   }
 
   /// The number of bytes by which the log may grow before it exceeds its quota.
-  var remainingQuota: Int { options.bytesMax.map { $0 - diskBytes } ?? Int.max }
+  var remainingQuota: Int { quota < .max ? quota - diskBytes : .max }
+
+  private var quota: Int { min(options.bytesMax ?? .max, diskBytesMax ?? .max) }
 
   /// The size of the largest segment that the quota allows.
   private var segmentAllowance: Int { max(remainingQuota, allocator.exemptBytes) }
@@ -155,8 +157,8 @@ extension LogEngine {
     switch work {
     case .preallocate(let segment):
       cleaner.delete(temporaryFile: segment.name)
-      // Requests fail only if the writer is blocked on this file.
-      if allocator.isAwaited { failQueuedWrites(cause, []) }
+      // Requests fail only if the writer is blocked on this file, and cannot try a smaller one.
+      if !allocator.resetGrowth(), allocator.isAwaited { failQueuedWrites(cause, []) }
       allocator.didFailToPreallocate()
     case .createReserve:
       cleaner.delete(temporaryFile: SpaceReserve.fileName)

@@ -21,12 +21,22 @@ extension LogEngine {
   /// Lets a cluster member repack the entries through `committed`. Those through `released` are
   /// expected to be compacted soon, and are repacked only if the log becomes idle first.
   package mutating func limitRepacking(through committed: LogIndex, released: LogIndex) {
-    repacker.limits = .init(
-      committed: committed, released: released, freeBytes: repacker.limits.freeBytes)
+    var limits = repacker.limits
+    (limits.committed, limits.released) = (committed, released)
+    repacker.limits = limits
   }
 
-  /// Limits the disk space that a repack may use before it frees any.
-  package mutating func limitRepacking(toBytes bytes: Int) { repacker.limits.freeBytes = bytes }
+  /// Limits the disk space that a repack may use before it frees any, and the padding that the log
+  /// keeps, unless repacking is disabled.
+  package mutating func limitRepacking(toBytes bytes: Int, padding: Int) {
+    repacker.limits.freeBytes = bytes
+    if options.paddingBytesMax < .max {
+      repacker.paddingBytesMax = min(options.paddingBytesMax, padding)
+    }
+  }
+
+  /// Whether the log is repacking a segment, or is about to look for one.
+  package var isRepacking: Bool { repacker.isBusy || repacker.wantsPlan }
 
   /// Returns the segment that a repack has found to be damaged since the last call, if any.
   package mutating func takeDamagedSegment() -> SegmentRecord? { repacker.damaged.take() }

@@ -1,11 +1,20 @@
-import LogFormat
+package import LogFormat
 
 // Lets a cluster node control how much space the log occupies beyond its entries.
 extension LogEngine {
-  /// The space that the log needs in addition to its written entries: the reserve, the metadata and
-  /// the unwritten entries.
-  package var overheadBytes: Int {
-    reserve.bytes + manifestWriter.diskBytes + 2 * Layout.voteFile + unwrittenBytes
+  /// The size of the reserve and the metadata.
+  package var overheadBytes: Int { reserve.bytes + manifestWriter.diskBytes + 2 * Layout.voteFile }
+
+  /// Measures a segment, which may be the active one.
+  package func density(of segment: SegmentRecord) -> SegmentDensity {
+    segment.density ?? appender.density
+  }
+
+  /// Returns the uncompressed size of the segments that have entries after `index`, and of the
+  /// unwritten entries.
+  package func entryBytes(after index: LogIndex) -> Int {
+    let later = manifest.segments.reversed().prefix { ($0.end?.index ?? writtenIndex) > index }
+    return later.reduce(unwrittenBytes) { $0 + density(of: $1).entryBytes }
   }
 
   /// The size of the entries that are queued or being written.

@@ -65,6 +65,8 @@ package struct LogEngine: ~Copyable {
   var reserve: SpaceReserve
   var headroom = Headroom()
   var needsSpaceRelease = false
+  /// A limit on `diskBytes` that acts like a second quota.
+  package var diskBytesMax: Int?
   var watermarkWriter: WatermarkWriter
 
   // Accepted requests.

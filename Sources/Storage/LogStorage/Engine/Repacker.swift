@@ -23,7 +23,7 @@ struct Repacker: ~Copyable {
   /// The header, the footer and the padding of one frame.
   private static let overheadBytes = 3 * Layout.page
 
-  private let paddingBytesMax: Int
+  var paddingBytesMax: Int
   private let idleDelay: Duration
   private var endedPaddingBytes = 0
   private var activePaddingBytes = 0

@@ -43,13 +43,9 @@ struct SegmentAllocator: ~Copyable {
   init(options: EngineOptions, lastSequence: UInt64, seed: UInt64) {
     initialSegmentBytes = min(options.segmentBytes, options.initialSegmentBytes)
     nextSegmentBytes = initialSegmentBytes
-    // Limit the segment size to one sixteenth of the quota, or to the initial size if that is
-    // larger. Compaction deletes only entire segments, so with large segments the log could reach
-    // its quota before any of them can be deleted.
-    let quotaShare = options.bytesMax.map {
-      max(Layout.roundUpToPage($0 / 16), options.initialSegmentBytes)
-    }
-    segmentBytesMax = min(options.segmentBytes, quotaShare ?? .max)
+    // Compaction deletes only entire segments, so they must be a small part of the quota.
+    let step = SpaceBudget.stepBytes(of: options.bytesMax ?? .max, atLeast: 0)
+    segmentBytesMax = min(options.segmentBytes, max(step, initialSegmentBytes))
     self.lastSequence = lastSequence
     random = SplitMix64(seed: seed)
   }
@@ -82,8 +78,11 @@ struct SegmentAllocator: ~Copyable {
     Layout.segmentHeader + bytes + Layout.page + SegmentFooter.size(termRuns: 3, batches: 2)
   }
 
-  /// Resets the size of the next segment to `initialSegmentBytes`.
-  mutating func resetGrowth() { nextSegmentBytes = initialSegmentBytes }
+  /// Resets the size of the next segment to `initialSegmentBytes`, and returns whether it was larger.
+  @discardableResult
+  mutating func resetGrowth() -> Bool {
+    exchange(&nextSegmentBytes, with: initialSegmentBytes) > initialSegmentBytes
+  }
 
   /// The current size limit of a segment.
   var bytesMax: Int { min(segmentBytesMax, bytesLimit) }

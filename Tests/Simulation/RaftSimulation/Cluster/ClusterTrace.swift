@@ -43,6 +43,8 @@ extension NodeEvent {
     case .scrub: "scrub"
     case .readsStalled: "readsStalled"
     case .capacityMeasured: "capacityMeasured"
+    case .cleanerBlocked: "cleanerBlocked"
+    case .captureFailed: "captureFailed"
     case .applied: "applied"
     case .unpinned: "unpinned"
     case .stateMachineFailed: "stateMachineFailed"

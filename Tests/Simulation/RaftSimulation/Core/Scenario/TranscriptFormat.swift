@@ -12,7 +12,8 @@ extension Event {
     case .durable(let write): "durable \(write)"
     case .storageFailed(let fault): "storage failed: \(fault)"
     case .stop(let reason): "stop: \(reason)"
-    case .growthLimit(let bytes): "growth limit \(bytes)"
+    case .space(let report): "\(report.freeBytes) bytes free"
+    case .cleanerBlocked(let isBlocked): isBlocked ? "cleaner blocked" : "cleaner running"
     case .hasSpace(let hasSpace): hasSpace ? "disk space available" : "disk full"
     case .applied(let index, _): "applied \(index)"
     case .fetched(_, let last, _): "fetched through \(last)"
@@ -165,6 +166,8 @@ extension RejectionReason {
     case .tooManyEntries(let entries, let limit): "too many entries, \(entries) (limit \(limit))"
     case .malformed: "malformed"
     case .noSpace: "no space"
+    case .reclaimingSpace: "reclaiming space"
+    case .tooLargeForDisk: "too large for the disk"
     }
   }
 }

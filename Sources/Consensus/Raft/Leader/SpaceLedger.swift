@@ -1,0 +1,24 @@
+import LogFormat
+
+/// A member's last `SpaceReport`, and the cost of the proposals that the report does not include.
+///
+/// Invariant: `pendingBytes` is an upper bound, which is exact once the member has applied the log.
+struct SpaceLedger {
+  private(set) var report = SpaceReport()
+  private(set) var pendingBytes = 0
+  /// The part of `pendingBytes` that belongs to the entries through `index`.
+  private var mark: (index: LogIndex, bytes: Int) = (0, 0)
+
+  mutating func reserve(_ proposal: Proposal) {
+    let cost = report.cost(
+      of: proposal.spaceUse, bytes: proposal.bytes, stateBytes: proposal.stateBytes)
+    pendingBytes = min(pendingBytes + min(cost, SpaceBudget.unlimited), SpaceBudget.unlimited)
+  }
+
+  mutating func update(_ report: SpaceReport, lastIndex: LogIndex) {
+    self.report = report
+    guard report.applied >= mark.index else { return }
+    pendingBytes = report.applied >= lastIndex ? 0 : pendingBytes - mark.bytes
+    mark = (lastIndex, pendingBytes)
+  }
+}

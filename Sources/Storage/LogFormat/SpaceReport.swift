@@ -1,0 +1,85 @@
+/// What a request does to the disk, which determines how much space it must leave free.
+package enum SpaceUse: UInt8, Sendable, CaseIterable {
+  /// It can add data.
+  case growth
+  /// It adds records that the cleaner may have to move in one step.
+  case records
+  /// It adds only pending records, consumers or stored replies, which a worker needs to drain a queue.
+  case delivery
+  /// It adds no data. It is never rejected for lack of space, whether or not it frees any.
+  case deletion
+  /// It moves live records.
+  case cleaning
+
+  func reservedBytes(step: Int) -> Int {
+    switch self {
+    case .growth, .records: 7 * step
+    case .delivery: 13 * step / 2
+    case .deletion: 4 * step
+    case .cleaning: step / 2
+    }
+  }
+}
+
+/// The disk space of one member, by which a leader admits requests. Sizes are in bytes.
+public struct SpaceReport: Hashable, Sendable {
+  /// A member's answer to a request, from worst to best.
+  package enum Admission: Comparable, Sendable {
+    case tooLarge(limit: Int)
+    case full
+    /// The deletion does not fit, but only a deletion can help.
+    case lastResort
+    /// The request fits once space has been reclaimed.
+    case wait
+    case accept
+  }
+
+  /// The space that remains after the next snapshot has been written. It can be negative.
+  package var freeBytes = SpaceBudget.unlimited
+  /// The value that `freeBytes` will reach without further deletions.
+  package var promisedBytes = 0
+  package var stepBytes = SpaceBudget.unlimited / 64
+  /// Whether the live data is above the threshold.
+  package var isFull = false
+  /// Whether the promise depends on the leader's cleaner.
+  package var needsCleaning = false
+  /// Whether growth also needs space in the next snapshot.
+  package var countsSnapshots = false
+  /// The last entry whose effect on the state the report includes.
+  package var applied: LogIndex = 0
+
+  /// Creates the report of a member without limits.
+  package init() {}
+
+  package var isLimited: Bool { stepBytes < SpaceBudget.unlimited / 128 }
+
+  /// Returns the most that entries of `bytes` take from `freeBytes`, if they also add `stateBytes`.
+  package func cost(of use: SpaceUse, bytes: Int, stateBytes: Int) -> Int {
+    let isCopied = countsSnapshots && (use == .growth || use == .records)
+    return (isCopied ? 2 * bytes : bytes) + stateBytes + 2 * Layout.page
+  }
+
+  /// Decides on a request, after requests that cost `pendingBytes` and are not in the report.
+  ///
+  /// A request of up to `batchBytesMax` may be several that were merged, so it is never too large.
+  package func admission(
+    of use: SpaceUse, bytes: Int, stateBytes: Int = 0, pendingBytes: Int = 0, batchBytesMax: Int = 0
+  ) -> Admission {
+    let reserved = use.reservedBytes(step: stepBytes)
+    let (room, promised) = (freeBytes - reserved, max(freeBytes, promisedBytes) - reserved)
+    let (limit, cost) = (
+      max(stepBytes, batchBytesMax), cost(of: use, bytes: bytes, stateBytes: stateBytes)
+    )
+    var needed = cost
+    switch use {
+    case .records where bytes > limit: return .tooLarge(limit: limit)
+    case .growth, .records: if isFull || cost > promised { return .full }
+    case .cleaning: break
+    case .delivery, .deletion:
+      guard promised > 0 else { return use == .deletion ? .lastResort : .full }
+      if cost > promised, bytes > limit { return .tooLarge(limit: limit) }
+      needed = min(cost, promised)
+    }
+    return pendingBytes + needed <= room ? .accept : .wait
+  }
+}

@@ -1,0 +1,123 @@
+import LogFormat
+import Testing
+
+/// The capacity is 64 steps of 1 MiB, and all sizes here are in steps.
+@Suite struct SpaceBudgetTests {
+  private static let step = 1 << 20
+
+  /// Returns the budget of a log whose retained segments have these shares of live records.
+  private func budget(
+    live: [Double] = [], released: Int = 0, compression: Int = 1, isQuota: Bool = true,
+    _ change: (inout SpaceBudget.Usage) -> Void = { _ in }
+  ) -> SpaceBudget {
+    var usage = SpaceBudget.Usage()
+    (usage.quota, usage.capacity) = isQuota ? (64 * Self.step, nil) : (nil, 64 * Self.step)
+    (usage.nextSnapshotBytes, usage.hasNewState, usage.hasCleaner) = (0, true, true)
+    usage.segments = [.init(.released, bytes: released * Self.step)]
+    for share in live {
+      var segment = SpaceBudget.Segment(.retained, bytes: Self.step)
+      segment.entryBytes = compression * Self.step
+      segment.recordBytes = Int(share * Double(segment.entryBytes))
+      segment.extentBytes = min(segment.recordBytes, Self.step)
+      usage.segments.append(segment)
+    }
+    change(&usage)
+    return SpaceBudget(usage)
+  }
+
+  private func log(live: Int, garbage: Int = 0) -> [Double] {
+    Array(repeating: 1, count: live) + Array(repeating: 0, count: garbage)
+  }
+
+  @Test(
+    arguments: [
+      (10, 0, [.accept, .accept, .accept], false),
+      // Garbage makes requests wait, however much of it there is.
+      (10, 47, [.wait, .accept, .accept], true),
+      (10, 50, [.wait, .wait, .wait], true),
+      (55, 0, [.accept, .accept, .accept], false),
+      (56, 0, [.full, .accept, .accept], false),
+      (56, 4, [.full, .wait, .wait], true),
+      // Pending records have used their share.
+      (58, 0, [.full, .full, .accept], false),
+      (58, 2, [.full, .full, .wait], true),
+      // Another process has taken the floor.
+      (61, 0, [.full, .full, .lastResort], false),
+      (10, 53, [.full, .full, .lastResort], false),
+    ] as [(Int, Int, [SpaceReport.Admission], Bool)], [1, 8])
+  func admissionFollowsTheLiveData(
+    _ row: (live: Int, garbage: Int, expected: [SpaceReport.Admission], cleans: Bool),
+    compression: Int
+  ) {
+    let report = budget(live: log(live: row.live, garbage: row.garbage), compression: compression)
+      .report
+    let uses = [SpaceUse.growth, .delivery, .deletion]
+    #expect(uses.map { report.admission(of: $0, bytes: 100) } == row.expected)
+    #expect(report.needsCleaning == row.cleans)
+  }
+
+  /// A request that waits for space that nothing reclaims would wait forever.
+  @Test(arguments: [false, true], [false, true])
+  func everyWaitHasARemedy(isQuota: Bool, hasCleaner: Bool) {
+    var random = SplitMix64(seed: 1)
+    for _ in 0..<2000 {
+      let live = (0..<Int.random(in: 0...60, using: &random)).map { _ in
+        hasCleaner ? [0, 0.5, 1, 1].randomElement(using: &random)! : 1
+      }
+      let released = Int.random(in: 0...64 - live.count, using: &random)
+      let budget = budget(live: live, released: released, isQuota: isQuota) {
+        $0.hasCleaner = hasCleaner
+        $0.snapshotBytes = Int.random(in: 0...4 * Self.step, using: &random)
+        $0.nextSnapshotBytes = Int.random(in: 0...8 * Self.step, using: &random)
+      }
+      let bytes = Int.random(in: 1...2 * Self.step, using: &random)
+      for use in [SpaceUse.growth, .records, .delivery, .deletion]
+      where budget.report.admission(of: use, bytes: bytes) == .wait {
+        #expect(budget.needsSnapshot || budget.report.needsCleaning)
+      }
+    }
+  }
+
+  @Test func requestsInFlightCountUntilTheyAreReported() {
+    let report = budget(live: log(live: 55)).report
+    #expect(report.admission(of: .growth, bytes: 100, pendingBytes: 2 * Self.step) == .wait)
+  }
+
+  @Test func requestLargerThanAStepIsRejectedOnlyIfItCouldBlockTheLog() {
+    let (empty, full) = (budget().report, budget(live: log(live: 58)).report)
+    let (bytes, tooLarge) = (3 * Self.step, SpaceReport.Admission.tooLarge(limit: Self.step))
+    #expect(empty.admission(of: .records, bytes: bytes) == tooLarge)
+    #expect(empty.admission(of: .growth, bytes: bytes) == .accept)
+    #expect(empty.admission(of: .deletion, bytes: bytes) == .accept)
+    #expect(full.admission(of: .deletion, bytes: bytes) == tooLarge)
+  }
+
+  @Test(arguments: [(27, false), (28, true)])
+  func diskHoldsTwoSnapshots(steps: Int, isFull: Bool) {
+    let budget = budget(isQuota: false) {
+      ($0.snapshotBytes, $0.nextSnapshotBytes) = (steps * Self.step, steps * Self.step)
+    }
+    #expect(budget.report.isFull == isFull && budget.liveBytes == 2 * steps * Self.step)
+    #expect(budget.thresholdBytes == 55 * Self.step)
+  }
+
+  @Test func failedSnapshotPromisesNothingAndIsRepeated() {
+    let budget = budget(released: 58) { $0.hasSnapshotFailed = true }
+    #expect(budget.report.admission(of: .growth, bytes: 100) == .full && budget.needsSnapshot)
+  }
+
+  @Test func cleaningOfAHalfFullLogWaitsUntilItGainsMuch() {
+    #expect(!budget(live: log(live: 32, garbage: 18)).report.needsCleaning)
+    #expect(budget(live: log(live: 32, garbage: 20)).report.needsCleaning)
+  }
+
+  @Test(
+    arguments: [
+      ([0.125, 0, 1, 1], nil), ([0.125, 0, 0, 1, 1], 1 << 17), ([0.9, 0.9, 0.9, 0.9], nil),
+      ([1, 1, 0, 0, 0, 0], nil), ([1, 1, 0, 0, 0, 0, 0], 2 << 20),
+    ] as [([Double], Int?)])
+  func oldRecordsAreMovedIfThatFreesMoreThanItWrites(live: [Double], expected: Int?) {
+    let budget = budget(live: live, released: 10)
+    #expect(budget.recordBytesWorthMoving(slackBytes: 2 * Self.step) == expected)
+  }
+}
