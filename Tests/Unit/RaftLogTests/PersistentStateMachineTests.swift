@@ -212,6 +212,53 @@ import Testing
     #expect(try await restored.run { try await restored[1].perform(1) } == sum)
   }
 
+  private func restore(_ old: Cluster, to index: LogIndex? = nil, as database: Database...) throws
+    -> Cluster
+  {
+    let scratch = TemporaryDirectory()
+    defer { withExtendedLifetime(scratch) {} }
+    let archive = try Archive(url: scratch.path)
+    var restore = Restore(
+      from: archive, catalog: try archive.backUp(directory: old[diskOf: 1]).catalog)
+    (restore.index, restore.address) = (index ?? restore.index, old.address(of: 1))
+    var databases = database[...]
+    let cluster = try Cluster(nodes: 1, seed: 3) {
+      ReplicatedStateMachine(databases.popFirst() ?? Database(), codec: .json, configuration: $0)
+    }
+    cluster.kill(1)
+    cluster[diskOf: 1] = SimulatedDisk()
+    _ = try restore.write(in: cluster[diskOf: 1], seed: 9)
+    try cluster.restart(1)
+    return cluster
+  }
+
+  @Test func memberAddedAfterARestoreRejectsTheOldDatabase() async throws {
+    let database = Database()
+    let old = try makeCluster(database)
+    try old.perform(5)
+    _ = try await old.run { try await old[1].takeSnapshot() }
+    old.kill(1)
+    let new = try restore(old, as: Database(), Database(), Database(), database)
+    try new.perform(1)
+    try new.join(2)
+    try await new.run { try await new[1].add(2, at: new.address(of: 2)) }
+    new.advance(by: .seconds(2))
+    #expect(try await new.run { try await new[2].read { $0.sum } } == 6)
+    try new.restart(2)
+    new.advance(by: .seconds(1))
+    #expect("\(new[2].outcome as Any)".contains("but the log belongs to cluster"))
+    #expect(database.sum == 5)
+  }
+
+  /// Each member would otherwise start from its own new database.
+  @Test func clusterThatWasRestoredWithoutItsInitialStateHalts() throws {
+    let old = try makeCluster(Database(), Database(), Database())
+    try old.perform(5)
+    old.advance(by: .seconds(1))
+    let new = try restore(old, to: 0, as: Database(), Database())
+    #expect(try failure(of: new)?.message.contains("does not begin with an initial state") == true)
+  }
+
   @Test(arguments: [
     (Database.Bug.omitsCheckpoint, "did not save its checkpoint"),
     (.omitsOutput, "0 outputs for 1 commands"), (.waitsForItsNode, "cannot wait for its own node"),

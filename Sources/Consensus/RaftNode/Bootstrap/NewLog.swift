@@ -36,7 +36,8 @@ package struct NewLog: ~Copyable {
   ///   - boundary: The entry after which the log starts.
   ///   - time: The time of the snapshot that the log continues, if there is one.
   ///   - term: The highest known term of the old log.
-  ///   - ancestor: For a quorum recovery, the group ID of the old log and the last entry to copy.
+  ///   - ancestor: For a quorum recovery, the group ID of the old log and the last entry to copy. A
+  ///     restored cluster inherits no database, because it may differ from the one in the backup.
   ///   - node: The only member of the new cluster and its cluster name, or `nil` for a standalone
   ///     log.
   ///   - dataBytes: The approximate size of the entries. The future quota is unknown, so this
@@ -54,7 +55,7 @@ package struct NewLog: ~Copyable {
     let incarnation = UID(using: &random)
     let group =
       ancestor.map { UID(inheritingFrom: $0.group, through: $0.lastIndex, by: incarnation) }
-      ?? UID(restoredBy: incarnation)
+      ?? UID(using: &random)
     let plan = try LogOpener.open(
       directory, options: options, group: group, incarnation: incarnation,
       clusterName: node?.clusterName, isMember: node != nil,

@@ -4,12 +4,6 @@ package import LogFormat
 // a database of the old cluster, and knows how many of its entries the new cluster shares, without
 // another file that would have to be checksummed and repaired.
 extension UID {
-  /// Derives the group ID of a restored cluster, which inherits no database: any replica of the old
-  /// cluster may have differed from the one that was backed up.
-  package init(restoredBy incarnation: UID) {
-    self.init(high: ~incarnation.high, low: ~incarnation.low)
-  }
-
   /// Derives the group ID of a cluster that continues the log of `ancestor` after `lastIndex`.
   ///
   /// The result is as random as `incarnation`, which identifies the new cluster's first member.

@@ -43,8 +43,7 @@ extension Applier {
 
   /// Throws unless entry 1 has the initial state. Otherwise, each node would use its own.
   func requireInitialState(in controls: [ControlEntry]) throws {
-    // The first leader of a database that was recovered without entries is its only member.
-    guard kind == .inMemory, hasInitialState else { return }
+    guard hasInitialState else { return }
     if case .initialState? = controls.first { return }
     throw StateError(
       description:

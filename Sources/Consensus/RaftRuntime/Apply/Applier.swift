@@ -70,10 +70,12 @@ package final class Applier: @unchecked Sendable {
   ///
   /// - Returns: The index of the last applied entry.
   package func open(
-    _ snapshot: SnapshotFile?, group: UID, incarnation: UID, epochID: (LogIndex) throws -> UInt64?
+    _ snapshot: SnapshotFile?, group: UID, incarnation: UID, lastIndex: LogIndex,
+    epochID: (LogIndex) throws -> UInt64?
   ) throws -> LogIndex {
     applied = try mutate { state in
-      try state.open(group: group, incarnation: incarnation, epochID: epochID) {
+      try state.open(group: group, incarnation: incarnation, lastIndex: lastIndex, epochID: epochID)
+      {
         guard let snapshot, snapshot.info.position.index > 0 else { return nil }
         var reader = StateReader(snapshot.stateReader)
         let header = try StateHeader(from: &reader, expecting: kind)

@@ -1,5 +1,6 @@
 package import LogFormat
 package import LogStorage
+package import RaftNode
 
 /// The state that a node derives from committed entries: an application's state machine, or the
 /// bookkeeping of a plain replicated log. `Applier` calls it on the state machine's lane.
@@ -26,7 +27,7 @@ package protocol ReplicaState: AnyObject, Sendable {
   /// `snapshot` opens the node's newest snapshot, if there is one. `epochID` returns the epoch of an
   /// entry in the log, or `nil` unless that began after the snapshot.
   func open(
-    group: UID, incarnation: UID, epochID: (LogIndex) throws -> UInt64?,
+    group: UID, incarnation: UID, lastIndex: LogIndex, epochID: (LogIndex) throws -> UInt64?,
     snapshot: () throws -> OpenedSnapshot?
   ) throws -> LogIndex
 
@@ -69,7 +70,7 @@ extension ReplicaState {
   package func hasKey(_ key: Bytes) -> Bool { false }
   package func adopt(into group: UID) {}
   package func open(
-    group: UID, incarnation: UID, epochID: (LogIndex) throws -> UInt64?,
+    group: UID, incarnation: UID, lastIndex: LogIndex, epochID: (LogIndex) throws -> UInt64?,
     snapshot: () throws -> OpenedSnapshot?
   )
     -> LogIndex

@@ -304,7 +304,9 @@ final class NodeStartup: @unchecked Sendable {
   /// Returns the index of the last entry that the state machine has applied.
   private func openStateMachine(of node: borrowing OpenedNode, group: UID) throws -> LogIndex {
     do {
-      var applied = try applier.open(node.snapshot, group: group, incarnation: node.incarnation) {
+      var applied = try applier.open(
+        node.snapshot, group: group, incarnation: node.incarnation, lastIndex: node.engine.lastIndex
+      ) {
         try epochID(at: $0, of: node)
       }
       // A sole member activates its version at once. If the program then failed to replay the log,

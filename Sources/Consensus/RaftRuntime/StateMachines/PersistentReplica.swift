@@ -136,7 +136,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
   }
 
   package func open(
-    group: UID, incarnation: UID, epochID: (LogIndex) throws -> UInt64?,
+    group: UID, incarnation: UID, lastIndex: LogIndex, epochID: (LogIndex) throws -> UInt64?,
     snapshot: () throws -> OpenedSnapshot?
   )
     throws -> LogIndex
@@ -185,14 +185,9 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
         throw NodeError(foreignDatabase: "has another entry \(stored.index) than the recovered log")
       }
     } else if try stored.index > 0 || hasData() {
-      guard group != UID(restoredBy: incarnation) else {
-        throw NodeError(
-          foreignDatabase:
-            "belongs to cluster \(stored.group), but a restore creates a new cluster",
-          isOwn: true)
-      }
-      // The node may have crashed between restoring a state and rebinding the database.
-      guard case (stored.index, _, var reader)? = try snapshot(),
+      // The node may have crashed between installing a snapshot and rebinding the database. It then
+      // has no later entries. Otherwise this may be a replica that differed from the snapshot.
+      guard case (stored.index, _, var reader)? = try snapshot(), lastIndex <= stored.index,
         try reader.readGroup() == stored.group
       else {
         throw NodeError(

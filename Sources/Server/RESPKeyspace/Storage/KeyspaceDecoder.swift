@@ -12,6 +12,7 @@ package struct KeyspaceDecoder {
   private let keepsStrings: Bool
   /// The number of strings that were decoded.
   package private(set) var stringCount = 0
+  private(set) var hasHeader = false
 
   // The key, stream, group and consumer to which the next elements belong.
   private var current: (key: [UInt8], item: Keyspace.Item)?
@@ -121,6 +122,7 @@ package struct KeyspaceDecoder {
 
   private mutating func readHeader(_ reader: inout ByteReader) throws(FormatError) {
     try require(current == nil && keyspace.logUsage.extents.isEmpty, "misplaced header")
+    hasHeader = true
     keyspace.appliedIndex = try reader.counter()
     (keyspace.clock, keyspace.lastSerial) = (try reader.time(), try reader.counter())
     keyspace.logUsage.tailBytes = min(

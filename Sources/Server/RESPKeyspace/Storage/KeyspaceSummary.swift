@@ -15,6 +15,8 @@ package struct KeyspaceSummary {
   package init(reading next: () throws -> Bytes?) throws {
     var decoder = KeyspaceDecoder(keepsStrings: false)
     while let record = try next() { try decoder.add(record.span) }
+    // An application's snapshot can be empty, but the server's never is.
+    guard decoder.hasHeader else { throw FormatError(.inconsistent, "not a keyspace: no header") }
     let keyspace = try decoder.finish()
     (stringCount, sessionCount) = (decoder.stringCount, keyspace.sessions.count)
     for (_, key) in keyspace.streamKeys.elements {
