@@ -19,7 +19,8 @@ struct RequestKey: Hashable {
 
 /// A pending request. Reads are tracked separately, by `ClusterOracle`.
 enum ClusterRequest {
-  case proposal([ProposedEntry], ProposalOptions)
+  /// A node that is not the leader forwards the proposal, and may be elected before the reply.
+  case proposal([ProposedEntry], ProposalOptions, isAtLeader: Bool)
   case membershipChange
   case leadershipTransfer
 }
@@ -37,19 +38,21 @@ extension Cluster {
     case .unknown: report.reach(.unknownOutcome)
     case .rejected(let reason):
       if case .overloaded = reason { report.reach(.overloaded) }
-      guard case .proposal(let entries, let options) = request else { return }
+      guard case .proposal(let entries, let options, let isAtLeader) = request else { return }
       oracle.recordRejection(entries)
-      if case .unexpectedIndex(let last) = reason { checkFailedCondition(options, last, member) }
+      if case .unexpectedIndex(let last) = reason {
+        checkFailedCondition(options, last, member, isAtLeader: isAtLeader)
+      }
     }
   }
 
   private func checkFailedCondition(
-    _ options: ProposalOptions, _ last: LogIndex, _ member: SimulatedMember
+    _ options: ProposalOptions, _ last: LogIndex, _ member: SimulatedMember, isAtLeader: Bool
   ) {
     report.reach(.conditionFailed)
     // If a leader has applied its entire log, its state machine has the last application entry.
     let (machine, node) = (member.stateMachine, member.observation)
-    let isKnown = node.role == .leader && machine.applied == node.last.index
+    let isKnown = isAtLeader && machine.applied == node.last.index
     if options.expectedLastIndex ?? last == last || isKnown && last != machine.lastDataIndex {
       oracle.recordViolation(
         "node \(member.id) wrongly rejected a proposal because of last index \(last)")
@@ -58,7 +61,7 @@ extension Cluster {
 
   private func checkCompleted(_ request: ClusterRequest, at position: LogPosition) {
     switch request {
-    case .proposal(let entries, let options):
+    case .proposal(let entries, let options, _):
       if options.expectedLastIndex != nil { report.reach(.conditionMet) }
       if let fence = options.fence, position.term != fence {
         oracle.recordViolation("a proposal fenced to term \(fence) was committed at \(position)")
@@ -102,7 +105,9 @@ extension Cluster {
     }
     oracle.recordProposal(entries, options)
     let last = member.observation.last
-    step(member, .propose(register(.proposal(entries, options), of: member), payloads, options))
+    let request = ClusterRequest.proposal(
+      entries, options, isAtLeader: member.observation.role == .leader)
+    step(member, .propose(register(request, of: member), payloads, options))
     if oracle.isRejected(tags[0]), member.observation.last != last {
       oracle.recordViolation("node \(member.id) appended entries for a rejected proposal")
     }
