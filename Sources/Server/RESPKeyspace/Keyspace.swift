@@ -93,7 +93,7 @@ package struct Keyspace: Sendable {
   /// The memory of a key beyond its bytes: two array allocations and a share of the indexes.
   private static let keyOverheadBytes = 256
   /// The granularity with which the log is retained. See `LogUsage`.
-  package static let defaultExtentBytes = 1 << 20
+  package static let defaultExtentBytes = 256 << 10
   /// The maximum size of a string value, in bytes.
   package static let stringBytesMax = 512 << 20
 

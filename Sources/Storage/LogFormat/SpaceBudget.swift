@@ -1,7 +1,7 @@
 /// Makes every decision about the disk space of a log, from plain numbers. Sizes are in bytes.
 ///
 /// The unit of the policy is the *step*, which is a 64th of the capacity and the size of a segment.
-/// Each kind of request must leave a number of steps free; see `SpaceUse`. The last nine steps never
+/// Each kind of request must leave a number of steps free; see `SpaceUse`. The last ten steps never
 /// hold live data, so whatever is written there is garbage, and can be reclaimed.
 ///
 /// Invariant: a request waits only for space that the decisions here will reclaim.
@@ -24,7 +24,9 @@ package struct SpaceBudget: Sendable {
     package var paddingBytes = 0
     /// The uncompressed size of the entries, and of the live records among them.
     package var entryBytes = 0, recordBytes = 0
-    /// The largest uncompressed size of records that can be released only together.
+    /// The uncompressed size of the records in later segments that must move before this one is free.
+    package var overhangBytes = 0
+    /// The largest uncompressed size of records that may have to move in one entry.
     package var extentBytes = 0
 
     package init(_ state: State, bytes: Int) { (self.state, self.bytes) = (state, bytes) }
@@ -114,14 +116,14 @@ package struct SpaceBudget: Sendable {
     isQuotaLower = quotaFree <= (takesSnapshots ? diskFreeLater : diskFree)
     capacity = isQuotaLower ? quota : disk
     liveBytes = capacity - attainable
-    let isFull = attainable < 9 * step + (usage.wasFull ? step / 2 : 0)
+    let isFull = attainable < 10 * step + (usage.wasFull ? step / 2 : 0)
     // Snapshots are cheap, and start when half of the space for growth is used. Cleaning is cheaper
     // the later it starts. Both keep room for the largest request, if the live data allows it.
     let line = SpaceUse.growth.reservedBytes(step: step)
     let room = max(
       (withoutCleaning - line) / 2, (attainable - line) / 4, min(attainable - line - step, 2 * step)
     )
-    let goal = isFull ? min(attainable, line + step / 2) : line + room
+    let goal = isFull ? min(attainable, line - step / 2) : line + room
     let needsCleaning = withoutCleaning < goal
     // Each round of cleaning costs a snapshot, so let the cleaner use most of the free space first.
     let isCleaning = needsCleaning && free > 3 * step
@@ -144,7 +146,9 @@ package struct SpaceBudget: Sendable {
     var gain = 0
     for segment in retained {
       let room = free + gain - SpaceUse.cleaning.reservedBytes(step: step)
-      guard segment.movedBytes + segment.extentBytes <= room else { break }
+      guard max(segment.movedBytes + segment.overhangBytes, segment.extentBytes) <= room else {
+        break
+      }
       gain += segment.packedBytes - segment.liveBytes
     }
     // Cleaning always leaves a first segment that is partly moved.
@@ -154,7 +158,7 @@ package struct SpaceBudget: Sendable {
   // MARK: Decisions
 
   /// The value of `liveBytes` above which growth is rejected.
-  package var thresholdBytes: Int { capacity - 9 * report.stepBytes }
+  package var thresholdBytes: Int { capacity - 10 * report.stepBytes }
   /// Whether requests wait, or soon will, until space has been reclaimed.
   package var isShort: Bool { report.isFull || report.freeBytes < report.promisedBytes }
   /// The disk space for the temporary file of a repack.

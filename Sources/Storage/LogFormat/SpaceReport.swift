@@ -13,10 +13,10 @@ package enum SpaceUse: UInt8, Sendable, CaseIterable {
 
   func reservedBytes(step: Int) -> Int {
     switch self {
-    case .growth, .records: 7 * step
-    case .delivery: 13 * step / 2
+    case .growth, .records: 8 * step
+    case .delivery: 6 * step
     case .deletion: 4 * step
-    case .cleaning: step / 2
+    case .cleaning: step
     }
   }
 }

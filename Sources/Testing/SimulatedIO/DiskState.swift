@@ -19,10 +19,9 @@ package struct SimulatedInode: Sendable {
           from: source)
       }
     }
-    for sector in offset / DiskState.sectorBytes...(end - 1) / DiskState.sectorBytes
-    where !dirtySectors.contains(sector) {
-      dirtySectors.append(sector)
-    }
+    let sectors = offset / DiskState.sectorBytes...(end - 1) / DiskState.sectorBytes
+    let dirty = Set(dirtySectors.lazy.filter(sectors.contains))
+    dirtySectors += sectors.lazy.filter { !dirty.contains($0) }
   }
 
   mutating func resize(to size: Int) {

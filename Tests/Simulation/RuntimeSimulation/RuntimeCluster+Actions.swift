@@ -50,7 +50,8 @@ extension RuntimeCluster {
       oracle.messageDelayMax = max(oracle.messageDelayMax, milliseconds / 2)
     case .setWriteLatency:
       let slow = random.pick([[], [], [node], peers + [node]])
-      let delay = Duration.milliseconds(random.pick([20, 200]))
+      // Small disks see megabytes in small segments, each of which takes several writes.
+      let delay = Duration.milliseconds(random.pick([20, 200])) / (plan.disks == nil ? 1 : 8)
       for id in nodes.nodes { nodes.setWriteDelay(slow.contains(id) ? delay : .zero, of: id) }
     case .transferLeadership: transferLeadership(to: node)
     case .changeMembers: try changeMembers(node, &random)

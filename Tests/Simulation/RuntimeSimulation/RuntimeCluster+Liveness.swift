@@ -64,6 +64,8 @@ extension RuntimeCluster {
       await tasks.sleep(for: .seconds(1))
       guard await workload.write(on: member.id, of: self) else {
         let progress = status.peers.first { $0.id == member.id }.map { "\($0)" } ?? "leader"
+        let storage = try? await nodes[member.id].storage()
+        oracle.note("node \(member.id): \(storage as Any)")
         return "node \(member.id) does not accept writes at commit \(status.commit): \(progress)"
       }
     }

@@ -35,7 +35,7 @@ import Testing
       // Garbage makes requests wait, however much of it there is.
       (10, 47, [.wait, .accept, .accept], true),
       (10, 50, [.wait, .wait, .wait], true),
-      (55, 0, [.accept, .accept, .accept], false),
+      (54, 0, [.accept, .accept, .accept], false),
       (56, 0, [.full, .accept, .accept], false),
       (56, 4, [.full, .wait, .wait], true),
       // Pending records have used their share.
@@ -79,7 +79,7 @@ import Testing
   }
 
   @Test func requestsInFlightCountUntilTheyAreReported() {
-    let report = budget(live: log(live: 55)).report
+    let report = budget(live: log(live: 54)).report
     #expect(report.admission(of: .growth, bytes: 100, pendingBytes: 2 * Self.step) == .wait)
   }
 
@@ -98,7 +98,7 @@ import Testing
       ($0.snapshotBytes, $0.nextSnapshotBytes) = (steps * Self.step, steps * Self.step)
     }
     #expect(budget.report.isFull == isFull && budget.liveBytes == 2 * steps * Self.step)
-    #expect(budget.thresholdBytes == 55 * Self.step)
+    #expect(budget.thresholdBytes == 54 * Self.step)
   }
 
   @Test func failedSnapshotPromisesNothingAndIsRepeated() {

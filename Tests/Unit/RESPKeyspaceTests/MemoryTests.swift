@@ -48,12 +48,13 @@ import Testing
     let deliveries = ["xreadgroup", "xclaim", "xautoclaim"]
     for signature in CommandSignature.all where signature.flags.contains("write") {
       let line = try #require(lines.first { ($0 + " ").hasPrefix(signature.name + " ") })
-      #expect(command(line).canGrow == signature.flags.contains("denyoom"), "\(line)")
       guard case .write(let write) = try Command(Shell.arguments(line)) else {
         throw CommandError("\(line) is not a write")
       }
       #expect(write.isPoll == deliveries.contains(signature.name), "\(line)")
-      #expect(command("RAFT SESSION 1 1 " + line).canGrow == command(line).canGrow, "\(line)")
+      #expect(write.canGrow == signature.flags.contains("denyoom"), "\(line)")
+      let wrapped = try Command(Shell.arguments("RAFT SESSION 1 1 " + line))
+      #expect(wrapped.canGrow == write.canGrow, "\(line)")
     }
   }
 
@@ -163,4 +164,8 @@ import Testing
     #expect(isEqual)
   }
 
+  /// `raftlog restore` appends a command of the server if it finds a keyspace.
+  @Test func emptySnapshotOfAnApplicationIsNotAKeyspace() {
+    #expect(throws: (any Error).self) { try KeyspaceSummary { nil } }
+  }
 }

@@ -98,7 +98,7 @@ import Testing
       try model.step()
       lengthMax = max(lengthMax, model.records.count)
       let usage = model.shell.keyspace.logUsage
-      let bytes = model.records.reduce(0) { $0 + "sf".count + $1.value.utf8.count + 8 + 32 }
+      let bytes = model.records.reduce(0) { $0 + "sf".count + $1.value.utf8.count + 8 + 24 }
       #expect(usage.liveBytes == bytes && usage.extents.reduce(0) { $0 + $1.liveBytes } == bytes)
       guard step % 20 == 0 else { continue }
       let bounds = [model.someID(), model.someID()].sorted()
@@ -151,7 +151,7 @@ import Testing
       var copy = shell
       return try? copy.relocate(payload)
     }
-    #expect(Set(outcomes).isSuperset(of: [nil, 0, 2, 3]))
+    #expect(Set(outcomes).isSuperset(of: [nil, 1, 2, 3]))
   }
 }
 

@@ -15,6 +15,8 @@ import Testing
   private func makeCluster(quota: Int?) throws -> BlobCluster {
     try Blobs.cluster {
       $0.engine.bytesMax = quota
+      // Under this quota, segments keep their initial size. The smallest would be half overhead.
+      $0.engine.initialSegmentBytes = 40 << 10
       $0.snapshots?.entries = quota == nil ? 10 : nil
       $0.raft.chunkBytes = 12_000
       $0.raft.messageBytesMax = 20_000

@@ -142,10 +142,11 @@ import Testing
     options.engine.initialSegmentBytes = 16 << 10
     options.engine.reserveBytes = 16 << 10
     options.engine.bytesMax = 1 << 20
+    options.engine.paddingBytesMax = .max
     options.snapshots = .onRequest
     let limited = try SingleNodeFixture(options, peers: [leader])
     let epoch = ReplicationEpoch(boot: limited.node.boot)
-    for _ in 0..<1000 where !limited.didReportDiskFull {
+    for _ in 0..<1000 where !limited.node.isOutOfSpace {
       let previous = limited.node.lastPosition
       var builder = BatchBuilder(group: limited.node.group, firstIndex: previous.index + 1)
       builder.append(Bytes([1]).span, kind: .data, term: 1)
@@ -157,7 +158,7 @@ import Testing
             previous: previous, entries: slice, commit: previous.index, epoch: epoch,
             firstContactIndex: 10)), from: leader, term: 1, batches: [batch])
     }
-    try #require(limited.didReportDiskFull)
+    try #require(limited.didReportDiskFull && limited.node.isOutOfSpace == true)
     let index = limited.node.lastPosition.index + 10
     let (info, file) = try limited.makeSnapshotFile(
       at: SnapshotName(index: index, term: 1), Bytes([1]))

@@ -134,17 +134,17 @@ import Testing
     #expect(fixture.snapshotRequestCount == 1)
   }
 
-  @Test func estimateOfSnapshotCountsTowardFullDisk() throws {
+  @Test func growthOfTheStateCountsAsUsedSpace() throws {
     let fixture = try SingleNodeFixture()
     (fixture.firstRetained, fixture.snapshotBytes) = (1, 0)
     let block = Bytes("record")
     for _ in 0..<1500 { _ = fixture.propose([block]) }
     fixture.step(.capacityMeasured(40 << 20))
-    #expect(fixture.node.isDiskFull == false)
+    #expect(fixture.node.budget.isShort == false)
     fixture.snapshotBytes = 12 << 20
     _ = fixture.propose([block])
     fixture.step(.capacityMeasured(40 << 20))
-    #expect(fixture.node.isDiskFull == true)
+    #expect(fixture.propose([block]) == .rejected(.reclaimingSpace))
   }
 
   /// The state machine reports what it retains only after it has applied an entry.

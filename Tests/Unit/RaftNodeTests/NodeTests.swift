@@ -300,8 +300,10 @@ import Testing
   /// A log at its quota cannot grow, so snapshot requests must not depend on further appends.
   @Test func logAtQuotaKeepsRequestingSnapshots() throws {
     let fixture = try SingleNodeFixture(optionsWithQuota())
-    for _ in 0..<2000 where !fixture.didReportDiskFull { _ = fixture.propose([Bytes("small")]) }
-    try #require(fixture.didReportDiskFull, "the log never reached its quota")
+    let waits = (0..<2000).contains { _ in
+      fixture.propose([Bytes("small")]) == .rejected(.reclaimingSpace)
+    }
+    try #require(waits, "the log never reached its quota")
     let captures = fixture.snapshotRequestCount
     for _ in 0..<4 { fixture.advanceTime(.seconds(6)) }
     try #require(fixture.snapshotRequestCount > captures)

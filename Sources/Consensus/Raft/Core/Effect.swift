@@ -124,7 +124,8 @@ public enum RejectionReason: Hashable, Sendable {
   /// A leadership transfer is in progress.
   case transferring(to: NodeID)
   /// The leader has not yet committed an entry in its term (Raft dissertation 6.4). For a
-  /// conditional proposal, it must also have applied that entry.
+  /// conditional proposal, it must also have applied that entry. If disks are limited, it must
+  /// know the space of a quorum.
   case leaderNotReady
   /// The previous membership change, at this index, is not yet committed.
   case changePending(at: LogIndex)

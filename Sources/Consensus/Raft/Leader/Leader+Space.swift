@@ -9,7 +9,6 @@ extension Leader {
   /// Entries commit in order, so an entry that no quorum can store would block the deletions after
   /// it. A member outside of that quorum may run out of space.
   func spaceRejection(of proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason? {
-    guard server.hasSpace else { return .noSpace }
     func admission(by ledger: SpaceLedger) -> Admission? {
       var report = ledger.report
       guard report.isLimited || report.isFull else { return .accept }
@@ -20,7 +19,12 @@ extension Leader {
       // A member does not know its live data until it has applied the log.
       return result == .accept || report.applied >= noopIndex ? result : nil
     }
-    let own = admission(by: space) ?? .wait
+    guard let own = admission(by: space) else {
+      return server.hasSpace ? .leaderNotReady : .noSpace
+    }
+    guard server.hasSpace else {
+      return own == .wait && space.report.promisedBytes > 0 ? .reclaimingSpace : .noSpace
+    }
     func admission(of id: NodeID) -> Admission? {
       guard id != server.id else { return own }
       guard let i = peerIndex(of: id) else { return nil }
@@ -34,7 +38,8 @@ extension Leader {
     }
     if own == .accept, isAgreed(.accept) { return nil }
     let levels = ([own] + peers.compactMap { admission(of: $0.id) }).filter { $0 <= own }
-    switch levels.filter(isAgreed).max() ?? min(own, .wait) {
+    switch levels.filter(isAgreed).max() ?? (own <= .full ? own : nil) {
+    case nil: return .leaderNotReady
     case .accept, .lastResort: return nil
     case .wait: return .reclaimingSpace
     case .full: return .noSpace

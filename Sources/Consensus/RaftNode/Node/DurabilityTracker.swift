@@ -1,3 +1,4 @@
+import LogFormat
 import LogStorage
 import Raft
 
@@ -8,7 +9,7 @@ import Raft
 /// - No message is released before the write that it depends on is durable.
 struct DurabilityTracker {
   /// The writes in issue order. The ticket is `nil` while a write is waiting for disk space.
-  private var writes: [(id: WriteID, ticket: Ticket?)] = []
+  private var writes: [(id: WriteID, ticket: Ticket?, last: LogIndex)] = []
   /// The position in `writes` of the first write that is not durable.
   private var head = 0
   private var held: [(after: WriteID, effect: NodeEffect)] = []
@@ -21,7 +22,10 @@ struct DurabilityTracker {
   /// All writes through this ID are durable.
   private var durable = WriteID(rawValue: 0)
 
-  mutating func begin(_ id: WriteID, _ ticket: Ticket?) { writes.append((id, ticket)) }
+  /// Records a write. For an append, `last` is the index of its last entry.
+  mutating func begin(_ id: WriteID, _ ticket: Ticket?, last: LogIndex = .max) {
+    writes.append((id, ticket, last))
+  }
 
   /// Clears the tickets of failed requests, so that their writes wait for a retry.
   mutating func markFailed(_ tickets: [ClosedRange<Ticket>]) {
@@ -32,10 +36,13 @@ struct DurabilityTracker {
     }
   }
 
-  /// Records that the writes that were waiting for disk space have been resubmitted. They all
-  /// complete when `ticket`, the last of the resubmitted requests, is durable.
-  mutating func markResubmitted(_ ticket: Ticket) {
-    for i in head..<writes.count where writes[i].ticket == nil { writes[i].ticket = ticket }
+  /// Records that the log will match the core's through `index` once `ticket` is durable. The writes
+  /// up to there then complete, so that applying their entries can free space for the others.
+  mutating func markResubmitted(_ ticket: Ticket, through index: LogIndex = .max) {
+    for i in head..<writes.count where writes[i].ticket == nil {
+      guard writes[i].last <= index else { return }
+      writes[i].ticket = ticket
+    }
   }
 
   /// Holds a message until `write` is durable, or drops the message if `heldMax` is reached.

@@ -89,7 +89,9 @@ extension Node {
       guard lastTicket != nil else { return }
       state.entryCache.append(stored)
     }
-    if lastTicket != nil || isWaitingForSpace { writes.begin(write, lastTicket) }
+    if lastTicket != nil || isWaitingForSpace {
+      writes.begin(write, lastTicket, last: slice.lastPosition.index)
+    }
   }
 
   /// Adds a received segment to the log after the core has accepted its entries.
@@ -100,7 +102,9 @@ extension Node {
     didAppend(batchBytes: segment.info.bytes)
     clock.observe(segment.lastTime, at: now)
     let ticket = receiver.adopt(segment, append, isWaitingForSpace: isWaitingForSpace, &state)
-    if ticket != nil || isWaitingForSpace { writes.begin(write, ticket) }
+    if ticket != nil || isWaitingForSpace {
+      writes.begin(write, ticket, last: append.entries.lastPosition.index)
+    }
   }
 
   private mutating func didAppend(batchBytes: Int) {
@@ -273,6 +277,11 @@ extension Node {
     let last = newest?.position.index ?? 0
     let reclaimsSpace = hasRetainedEntries && reclaimableIndex != nil
     if reclaimsSpace { compactor.didFindReclaimableSegments(at: now) }
+    // The budget counts on the space of the files that are being deleted.
+    if budget.needsSnapshot, engine.isFreeingSpace || state.snapshotLane.isRemovingFiles {
+      space.bytesUntilCheck = 0
+      return
+    }
     guard !snapshots.isTaking, !receiver.isInstalling,
       schedule.isDue(
         entries: applied - min(applied, last),

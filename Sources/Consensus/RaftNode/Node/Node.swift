@@ -192,9 +192,7 @@ package struct Node: ~Copyable {
     case .filesScrubbed(let result): perform(repairer.filesScrubbed(result, &state))
     case .scrub: repairer.scrubAll(state)
     case .readsStalled: step(.readsStalled)
-    case .capacityMeasured(let bytes):
-      space.capacity = bytes
-      checkSpace()
+    case .capacityMeasured(let bytes): didMeasure(capacity: bytes)
     case .applied(let index, let firstRetained, let lastDataIndex, let liveData):
       let growth = (liveData?.snapshotBytes ?? 0) - (retention.liveData?.snapshotBytes ?? 0)
       // The first report after a start or an installation replaces a guess.

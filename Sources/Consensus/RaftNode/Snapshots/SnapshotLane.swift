@@ -65,6 +65,11 @@ struct SnapshotLane {
   /// engine's do not.
   static func owns(_ job: JobID) -> Bool { job.rawValue >> 63 == 1 }
 
+  var isRemovingFiles: Bool {
+    if case .running(_, .cleanup) = state { return true }
+    return queue.contains { if case .cleanup = $0.purpose { true } else { false } }
+  }
+
   /// Whether received chunks are still in memory, either queued or being written.
   var hasUnwrittenChunks: Bool {
     if case .running(_, .writeChunk) = state { return true }

@@ -128,6 +128,9 @@ struct SnapshotSchedule {
     backoff = min(backoff * 2, Self.backoffMax)
   }
 
+  /// Allows another attempt at an urgent snapshot of an unchanged state.
+  mutating func allowRetry() { lastAttempt?.isRepeat = false }
+
   /// Returns whether to request a snapshot now.
   ///
   /// A result of `true` delays the next request by `policy.retryInterval`. This limits the rate of

@@ -32,10 +32,10 @@ extension Node {
   /// Schedules a retry of requests that failed for lack of space. The log remains usable.
   mutating func handleDiskFull(_ failure: FailedRequests) {
     writes.markFailed(failure.tickets)
-    if diskFull == nil {
+    if failure.error.code != .quotaExceeded, !exchange(&space.hasWriteFailed, with: true) {
       state.report(.diskFull(failure.error))
-      step(.hasSpace(false))
     }
+    if diskFull == nil { step(.hasSpace(false)) }
     diskFull = .waiting(until: now + DiskFullState.retryInterval)
     releaseHeadroom()
     checkSpace()
@@ -69,6 +69,7 @@ extension Node {
       lastTicket = state.submit { (engine) throws(LogError) in
         try engine.append(batch, from: stored.indices.lowerBound)
       }
+      if let lastTicket { writes.markResubmitted(lastTicket, through: stored.indices.upperBound) }
     }
     // If there was nothing to resubmit, request a sync, so that the retry still has a ticket whose
     // completion ends the disk-full state.
@@ -97,7 +98,7 @@ extension Node {
   /// Resumes normal operation if all resubmitted writes are durable.
   mutating func resumeIfRetrySucceeded() {
     guard case .retrying(let ticket)? = diskFull, ticket <= engine.durableTicket else { return }
-    diskFull = nil
+    (diskFull, space.hasWriteFailed) = (nil, false)
     step(.hasSpace(true))
     checkSpace()
   }

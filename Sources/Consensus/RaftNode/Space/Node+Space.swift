@@ -6,6 +6,7 @@ import Raft
 struct SpaceState {
   /// The last result of `StorageDirectory.measureCapacity`, unless `assumeNoFreeSpace` lowered it.
   var capacity: Int?
+  fileprivate var measuredCapacity = 0
   fileprivate(set) var budget = SpaceBudget(SpaceBudget.Usage())
   /// The size of the entries after the boundary of the newest snapshot.
   fileprivate var neededLogBytes = 0
@@ -13,6 +14,8 @@ struct SpaceState {
   fileprivate var report = SpaceReport()
   /// Whether the headroom stays released until there is enough space for it.
   var isHeadroomReleased = false
+  /// Whether the writes that are being retried failed on the disk, and not at a limit of the node's.
+  var hasWriteFailed = false
   fileprivate var checkedAppendedBytes = 0
   /// The growth after which the next check is due. A check is due at once if this is not positive.
   var bytesUntilCheck = 0
@@ -34,7 +37,7 @@ struct SpaceState {
 extension Node {
   package var budget: SpaceBudget { space.budget }
   /// Whether the node rejects growth for lack of disk space or quota.
-  package var isDiskFull: Bool { budget.report.isFull || diskFull != nil }
+  package var isDiskFull: Bool { budget.report.isFull || space.hasWriteFailed }
   /// Whether the node is short of space, so that snapshots and uploads must not be delayed.
   package var isLowOnSpace: Bool {
     budget.isShort || budget.needsSnapshot || sender.needsFreshSnapshot || !allFilesFit
@@ -66,7 +69,7 @@ extension Node {
     }
     // The leader has reserved space for the unapplied entries, unless this node lags by segments.
     let next = engine.manifest.segments.last { $0.firstIndex <= applied }?.end?.index
-    let unapplied = next.map(engine.entryBytes) ?? 0
+    let unapplied = engine.entryBytes(after: next ?? .max)
     guard applied > index else { return newest + unapplied }
     let growth = engine.entryBytes(after: index) + max(estimate - retention.snapshotEstimate, 0)
     return min(newest + growth, estimate + Layout.page + unapplied)
@@ -94,6 +97,7 @@ extension Node {
         segment.entryBytes = density.entryBytes
         segment.recordBytes = min(overhang, density.entryBytes)
         overhang = min(overhang - segment.recordBytes, extentBytes)
+        segment.overhangBytes = overhang
       }
       segments.append(segment)
     }
@@ -124,7 +128,7 @@ extension Node {
   /// Computes the budget, reports it to the core, and frees space if necessary.
   mutating func checkSpace() {
     let usage = measureSpace()
-    (space.bytesUntilCheck, space.deadline) = (budget.toleranceBytes, nil)
+    (space.bytesUntilCheck, space.deadline) = (diskFull == nil ? budget.toleranceBytes : 0, nil)
     guard core.roleKind != .halted else { return }
     reportSpace()
     limitEngine(usage)
@@ -134,11 +138,12 @@ extension Node {
 
   private mutating func reportSpace() {
     var report = budget.report.isLimited ? budget.report : SpaceReport()
-    if diskFull != nil { (report.isFull, report.freeBytes) = (true, min(report.freeBytes, 0)) }
+    if diskFull != nil { report.freeBytes = min(report.freeBytes, 0) }
+    if space.hasWriteFailed { (report.isFull, report.promisedBytes) = (true, 0) }
     let previous = exchange(&space.report, with: report)
     guard report != previous else { return }
     if previous.isFull, !report.isFull { state.report(.diskSpaceAvailable) }
-    if report.isFull, !previous.isFull, diskFull == nil {
+    if report.isFull, !previous.isFull, !space.hasWriteFailed {
       let (code, limit, remedy): (LogError.Code, _, _) =
         budget.isQuotaLower
         ? (.quotaExceeded, "quota", "raise the quota") : (.diskFull, "disk", "add space")
@@ -170,17 +175,21 @@ extension Node {
       isWaitingForSpace || diskFull != nil && (usage.capacity == nil || !allFilesFit)
     state.engine.limitSegments(toBytes: needsSmallest ? 0 : step)
     state.engine.limitRepacking(toBytes: budget.repackBytesMax, padding: budget.toleranceBytes)
-    // A follower that catches up must not take the space of the snapshot that would free some.
-    let savesSpace = budget.needsSnapshot && !usage.hasSnapshotFailed && core.roleKind != .leader
-    let snapshotBytes = usage.snapshotBytes + (usage.nextSnapshotBytes ?? 0)
-    state.engine.diskBytesMax = savesSpace ? usage.capacity.map { $0 - snapshotBytes } : nil
+    // Preallocation must not take the space of the next snapshot, as long as that can free any.
+    // Nothing paces a follower outside of the quorum, so it also keeps some space for a repack.
+    let isReclaiming =
+      budget.needsSnapshot || snapshots.isTaking || engine.isRepacking
+      || applied < min(core.commitIndex, durableIndex)
+    let limit = usage.capacity.map { $0 - usage.snapshotBytes - (usage.nextSnapshotBytes ?? 0) }
+    let hasFailed = usage.hasSnapshotFailed && engine.diskBytes > limit ?? .max
+    state.engine.diskBytesMax =
+      hasFailed || diskFull != nil && !isReclaiming
+      ? nil : limit.map { $0 - (core.roleKind == .leader ? 0 : step / 2) }
     // Only a segment that has ended can be deleted.
     let active = usage.segments[usage.segments.count - 2]
     let isIdle = snapshotIndex == engine.lastIndex && active.state == .released
-    if budget.report.freeBytes<
-      budget.report.promisedBytes,
-      active.bytes
-    >(isIdle ? step / 8 : 2 * max(step, usage.stepBytesMin)) {
+    let activeBytesMax = isIdle ? step / 8 : 2 * max(step, usage.stepBytesMin)
+    if budget.report.promisedBytes > budget.report.freeBytes, active.bytes > activeBytesMax {
       state.engine.releaseUnusedSpace()
     }
   }
@@ -191,9 +200,7 @@ extension Node {
     sender.updateHold(within: space, bytesKept: schedule.policy.bytesKept, &state)
     compact(on: .spaceCheck(isNearlyFull: isNearlyFull))
     // Compaction does not remove the fallback snapshot while the entries after it are retained.
-    if !space.fits(snapshotBytes: newestSnapshotBytes), repairer.corruptSnapshot == nil,
-      newestSnapshotBytes > budget.toleranceBytes, !budget.isQuotaLower
-    {
+    if isNearlyFull, repairer.corruptSnapshot == nil, newestSnapshotBytes > budget.toleranceBytes {
       state.snapshots.removeObsolete(logStart: .max, on: &state.snapshotLane)
     }
     if budget.needsSnapshot || wasHolding || sender.isHolding { takeSnapshotIfDue() }
@@ -201,10 +208,25 @@ extension Node {
 
   /// Gives all space that the log can spare to the snapshot that is about to be written.
   mutating func makeSpaceForSnapshot() {
-    // Ending the active segment also spares a transfer from holding that segment's entries.
     guard isLowOnSpace else { return }
-    state.engine.releaseUnusedSpace()
     space.bytesUntilCheck = 0
+    // Ending the active segment lets compaction delete it, and corrects `nextSnapshotBytes`. It also
+    // spares a transfer from holding that segment's entries.
+    if releasedIndex >= engine.manifest.active?.firstIndex ?? 0 || sender.needsFreshSnapshot
+      || nextSnapshotBytes ?? 0 > newestSnapshotBytes + budget.report.stepBytes / 2
+      || budget.report.freeBytes < 0
+    {
+      state.engine.releaseUnusedSpace()
+    }
+  }
+
+  mutating func didMeasure(capacity: Int) {
+    // A snapshot that has failed for lack of space may fit now.
+    if capacity - budget.report.stepBytes > exchange(&space.measuredCapacity, with: capacity) {
+      schedule.allowRetry()
+    }
+    space.capacity = capacity
+    checkSpace()
   }
 
   /// Lowers the capacity to the size of the node's files until the next measurement.

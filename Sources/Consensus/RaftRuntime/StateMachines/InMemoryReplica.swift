@@ -1,6 +1,7 @@
 import LogBuffers
 package import LogFormat
 package import LogStorage
+import RaftNode
 
 /// Runs a `StateMachine`.
 ///

@@ -1,6 +1,7 @@
 import LogBuffers
 public import LogFormat
 public import LogStorage
+package import RaftNode
 
 /// The types that `StateMachine` and `PersistentStateMachine` have in common. Conform to one of
 /// those two protocols.

@@ -1,5 +1,5 @@
 internal import DequeModule
-package import LogBuffers
+import LogBuffers
 package import LogFormat
 import RESPCodec
 

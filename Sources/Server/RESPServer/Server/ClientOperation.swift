@@ -391,7 +391,7 @@ final class ClientOperation: @unchecked Sendable {
   private func handleLackOfSpace(_ error: ReplicatedLogError) {
     guard case .write(let entry, _) = work else { preconditionFailure("only writes need space") }
     let (admission, now) = (service.admission, service.host.now)
-    var batch: RequestBatch { RequestBatch(try! Transaction(decoding: entry).requests) }
+    var batch: RequestBatch { RequestBatch(try! Transaction(decoding: entry)!.requests) }
     admission.spaceShortageEnd = now + Self.spaceTimeout
     guard exchange(&isClassified, with: true) else {
       releaseAdmission()

@@ -5,16 +5,18 @@ extension LogEngine {
   /// The size of the reserve and the metadata.
   package var overheadBytes: Int { reserve.bytes + manifestWriter.diskBytes + 2 * Layout.voteFile }
 
+  /// Whether a compaction or a deletion of files is pending.
+  package var isFreeingSpace: Bool { cleaner.hasWork || queue.compactsThrough != nil }
+
   /// Measures a segment, which may be the active one.
   package func density(of segment: SegmentRecord) -> SegmentDensity {
     segment.density ?? appender.density
   }
 
-  /// Returns the uncompressed size of the segments that have entries after `index`, and of the
-  /// unwritten entries.
+  /// Returns the uncompressed size of the segments that have entries after `index`.
   package func entryBytes(after index: LogIndex) -> Int {
     let later = manifest.segments.reversed().prefix { ($0.end?.index ?? writtenIndex) > index }
-    return later.reduce(unwrittenBytes) { $0 + density(of: $1).entryBytes }
+    return later.reduce(0) { $0 + density(of: $1).entryBytes }
   }
 
   /// The size of the entries that are queued or being written.

@@ -110,7 +110,8 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
       let output = try? await node.perform(first, idempotencyKey: "first")
       mayBeFull = true
       var isFull = false
-      while !isFull, oracle.isPassing {
+      // A quota does not limit the state.
+      for _ in 0..<(disks.isQuota ? 40 : 1000) where !isFull && oracle.isPassing {
         do throws(ReplicatedLogError) {
           _ = try await node.perform(value(&random))
         } catch {

@@ -43,12 +43,12 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     kinds = (0...random.next(below: 3)).map { _ in random.pick(Data.allCases) }
     hasIdleGroups = random.oneIn(3)
     keptInterval = random.pick([1, 3, 100])
-    keptBytesLeft = random.pick([2000, (disks.bytes - 11 * SmallDisks.stepBytes) / 3])
+    keptBytesLeft = random.pick([2000, (disks.bytes - 12 * SmallDisks.stepBytes) / 3])
     self.random = random
   }
 
   func makeNode(_ configuration: NodeConfiguration) -> Node {
-    Node(configuration: configuration, extentBytes: SmallDisks.stepBytes)
+    Node(configuration: configuration, extentBytes: SmallDisks.stepBytes / 4)
   }
 
   func didStart(_ node: Node, on host: SimulatedHost) {
@@ -78,7 +78,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
 
   /// Appends some data, and returns `false` if the cluster is full.
   private func append(to node: NodeID, _ random: inout SplitMix64) async -> Bool {
-    let kind = random.pick(kinds)
+    // Strings never fill a quota.
+    let kind = stringCount > 300 ? .random : random.pick(kinds)
     var commands: [[String]] = []
     func add(_ body: String, to stream: String? = nil) {
       let isKept = stream == nil && random.oneIn(keptInterval) && keptBytesLeft > body.utf8.count
@@ -133,7 +134,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
 
   private func readWithoutAcknowledging(on node: NodeID, _ random: inout SplitMix64) async {
     let group = "idle\(random.next(below: 30))"
-    let read = ["XREADGROUP", "GROUP", group, "c", "STREAMS", "jobs", ">"]
+    let read = ["XREADGROUP", "GROUP", group, "c", "COUNT", "2048", "STREAMS", "jobs", ">"]
     await send([read], to: node, mayBeFull: true)
   }
 

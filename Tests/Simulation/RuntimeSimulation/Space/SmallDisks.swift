@@ -7,14 +7,15 @@ struct SmallDisks: Sendable {
 
   /// The lowest limit of any quorum.
   let bytes: Int
-  private let isQuota: Bool
+  let isQuota: Bool
   private let layout: Layout
   private let exception: NodeID
 
   static let stepBytes = 128 << 10
 
   init(nodes: Int, _ random: inout SplitMix64) {
-    (bytes, isQuota) = (random.pick([2, 2, 3, 4]) << 20, random.oneIn(2))
+    // Pages do not shrink, so moving the records of 24 steps adds as much padding as 64 in production.
+    (bytes, isQuota) = (random.pick([16, 20, 24]) * Self.stepBytes, random.oneIn(2))
     layout = nodes < 3 ? .equal : random.pick([.equal, .equal, .oneLarger, .oneSmaller])
     exception = NodeID(1 + random.next(below: nodes))
   }
