@@ -25,7 +25,9 @@ import Testing
   /// Takes two snapshots on each running node, which deletes all segments that are not retained.
   private func compact() async throws {
     for _ in 1...2 {
-      try await cluster[cluster.leader()].trim(before: 0)
+      // A trim with a fence appends an entry even if it removes nothing.
+      let leader = cluster[try cluster.leader()]
+      try await leader.trim(before: 0, fence: leader.status()?.term)
       for id in cluster.nodes where cluster.isUp(id) {
         _ = try await cluster[id].bounds
         try await cluster[id].takeSnapshot()

@@ -141,7 +141,7 @@ import Testing
     for _ in 0..<1500 { _ = fixture.propose([block]) }
     fixture.step(.capacityMeasured(40 << 20))
     #expect(fixture.node.budget.isShort == false)
-    fixture.snapshotBytes = 12 << 20
+    fixture.snapshotBytes = 15 << 20
     _ = fixture.propose([block])
     fixture.step(.capacityMeasured(40 << 20))
     #expect(fixture.propose([block]) == .rejected(.reclaimingSpace))
