@@ -146,9 +146,9 @@ package struct SpaceBudget: Sendable {
     var gain = 0
     for segment in retained {
       let room = free + gain - SpaceUse.cleaning.reservedBytes(step: step)
-      guard max(segment.movedBytes + segment.overhangBytes, segment.extentBytes) <= room else {
-        break
-      }
+      // The cleaner's entries take up to half a step, however little this segment needs.
+      let entry = segment.recordBytes > 0 ? max(segment.extentBytes, step / 2) + 2 * Layout.page : 0
+      guard max(segment.movedBytes + segment.overhangBytes, entry) <= room else { break }
       gain += segment.packedBytes - segment.liveBytes
     }
     // Cleaning always leaves a first segment that is partly moved.

@@ -40,7 +40,9 @@ extension Leader {
     let levels = ([own] + peers.compactMap { admission(of: $0.id) }).filter { $0 <= own }
     switch levels.filter(isAgreed).max() ?? (own <= .full ? own : nil) {
     case nil: return .leaderNotReady
-    case .accept, .lastResort: return nil
+    case .accept: return nil
+    // A follower that is out of space must not cost the leader the space for its cleaner.
+    case .lastResort: return own == .wait ? .reclaimingSpace : nil
     case .wait: return .reclaimingSpace
     case .full: return .noSpace
     case .tooLarge(let limit): return .tooLargeForDisk(bytes: proposal.bytes, limit: limit)

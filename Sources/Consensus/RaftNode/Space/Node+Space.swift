@@ -203,7 +203,7 @@ extension Node {
     if isNearlyFull, repairer.corruptSnapshot == nil, newestSnapshotBytes > budget.toleranceBytes {
       state.snapshots.removeObsolete(logStart: .max, on: &state.snapshotLane)
     }
-    if budget.needsSnapshot || wasHolding || sender.isHolding { takeSnapshotIfDue() }
+    if isLowOnSpace || wasHolding || sender.isHolding { takeSnapshotIfDue() }
   }
 
   /// Gives all space that the log can spare to the snapshot that is about to be written.
