@@ -49,7 +49,10 @@ extension LogEngine {
   mutating func startSpaceRelease() {
     needsSpaceRelease = false
     guard !isClosing else { return }
-    if allocator.preallocated?.bytes ?? 0 > options.initialSegmentBytes {
+    // Queued writes that need the larger segment would only request it again.
+    if allocator.preallocated?.bytes ?? 0 > options.initialSegmentBytes,
+      SegmentAllocator.minimumBytes(forBatchOf: unwrittenBytes) <= options.initialSegmentBytes
+    {
       discardPreallocatedSegment()
     }
     allocator.resetGrowth()
