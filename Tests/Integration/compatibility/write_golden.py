@@ -130,8 +130,8 @@ def populate(node, prefix):
 def write_node(cluster, clock):
     """Saves a server node, its archive and a restored copy, and returns their contents."""
     cluster.client_options = {"encoding": "latin-1"}
-    # The quota makes the leader relocate records after about 1 MiB of other writes.
-    cluster.arguments = "--log-max", "7MB", "--snapshot-every", "off", "--keep-entries", 1
+    # The quota makes the leader relocate records after about 9 MiB of other writes.
+    cluster.arguments = "--log-max", "32MB", "--snapshot-every", "off", "--keep-entries", 1
     (node,) = cluster.nodes = cluster.create_nodes(1)
 
     def back_up():
@@ -148,9 +148,11 @@ def write_node(cluster, clock):
     default = ["maxlen", 1000, "minid", None, "maxage", None, "maxbytes", None]
     old["queries"].append({"command": ["XRETENTION", "GETDEFAULT"], "reply": default})
     last = node.status()["applied"]
+    # The log cannot compress one copy of this value, but ZIP compresses the repetitions.
+    filler = random.Random(1).randbytes(7900)
     while not node.metric("raftlog_relocated_records_total"):
-        for _ in range(20):
-            node.call("SET", "filler", "x" * 8000)
+        for _ in range(200):
+            node.call("SET", "filler", filler)
         time.sleep(0.5)
     node.call("DEL", "filler")
     old["lastIndex"] = node.status()["applied"]
