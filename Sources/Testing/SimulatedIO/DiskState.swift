@@ -48,8 +48,12 @@ package struct SimulatedInode: Sendable {
     let size = content.count
     if durable.count > size { durable.removeLast(durable.count - size) }
     Self.extend(&durable, to: size)
-    for sector in dirtySectors {
-      let range = DiskState.byteRange(sector, size)
+    var rest = dirtySectors[...]
+    while let first = rest.popFirst() {
+      var last = first
+      while rest.first == last + 1 { last = rest.removeFirst() }
+      let range =
+        DiskState.byteRange(first, size).lowerBound..<DiskState.byteRange(last, size).upperBound
       durable.replaceSubrange(range, with: content[range])
     }
     dirtySectors = []

@@ -255,8 +255,10 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   fileprivate func checkZeros(_ inode: Int, _ name: String, _ offset: Int, _ count: Int) {
     let range = offset..<min(offset + count, size(inode))
     guard !range.isEmpty else { return }
+    let content = state.inodes[inode].content
+    let isZero = content.rawSpan.extracting(range).isZero
     precondition(
-      state.inodes[inode].content[range].allSatisfy { $0 == 0 },
+      isZero,
       "zero fill would overwrite data in \(name)")
   }
 

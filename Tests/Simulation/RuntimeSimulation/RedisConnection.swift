@@ -28,8 +28,9 @@ final class RedisConnection: ChannelDuplexHandler, @unchecked Sendable {
   }
 
   static func encode(_ arguments: [String]) -> [UInt8] {
-    Array(
-      arguments.reduce("*\(arguments.count)\r\n") { $0 + "$\($1.utf8.count)\r\n\($1)\r\n" }.utf8)
+    arguments.reduce(into: Array("*\(arguments.count)\r\n".utf8)) {
+      $0 += "$\($1.utf8.count)\r\n\($1)\r\n".utf8
+    }
   }
 
   func send(_ bytes: some Sequence<UInt8>) throws {

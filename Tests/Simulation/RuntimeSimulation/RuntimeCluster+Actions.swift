@@ -169,6 +169,10 @@ extension RuntimeCluster {
       try nodes.join(added)
       didStart(added)
     }
+    // As the sole voter, the node with the larger disk may accept more than its learners can store.
+    if choice > 3, plan.disks?.hasLargerDisk == true, oracle.departingNodes.count + 3 > plan.nodes {
+      return
+    }
     if choice == 1 || choice > 3 { oracle.departingNodes.insert(node) }
     let stallsNewNode = choice < 2 && added > plan.nodes && random.oneIn(2)
     request(.membershipChange) { [self, added, address = nodes.address(of: added)] in

@@ -45,15 +45,14 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
   private let oracle: RuntimeOracle
   private let disks: SmallDisks
   private let valueBytes: Int
-  private let paddingBytes: Int
+  private let padding: String
   private var mayBeFull = true
   private var random: SplitMix64
 
   init(_ disks: SmallDisks, _ oracle: RuntimeOracle, seed: UInt64) {
     (self.oracle, self.disks, random) = (oracle, disks, SplitMix64(seed: seed))
-    (valueBytes, paddingBytes) = (
-      random.pick([4000, 20_000, 60_000]), random.pick([0, 0, 40_000])
-    )
+    valueBytes = random.pick([4000, 20_000, 60_000])
+    padding = String(repeating: "x", count: random.pick([0, 0, 40_000]))
   }
 
   func makeNode(_ configuration: NodeConfiguration) -> Node {
@@ -64,7 +63,7 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
   }
 
   private func value(_ random: inout SplitMix64) -> Bytes {
-    Bytes(random.text(bytes: valueBytes) + String(repeating: "x", count: paddingBytes))
+    Bytes(random.text(bytes: valueBytes) + padding)
   }
 
   @discardableResult

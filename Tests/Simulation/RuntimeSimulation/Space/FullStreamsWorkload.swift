@@ -21,7 +21,15 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     case random, compressible, tiny, huge, strings
     /// Each body goes to all streams, so it compresses only as long as the copies are together.
     case repeated
+    /// Each body is compressible, although no sample of it is.
+    case periodic
+    /// One large body goes to many records, which compress only as long as they are in one batch.
+    case fannedOut
+    /// Compressible records hide how much space the others take.
+    case mixed
   }
+
+  private static let padding = String(repeating: "x", count: 1600)
 
   let servers: RedisServers
   private let oracle: RuntimeOracle
@@ -71,7 +79,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
         // A leader whose writes fail steps down, but it rejects all requests until then.
         disks.isSmaller(oracle.leaders.max { $0.key < $1.key }?.value ?? 0) == false
       else { continue }
-      oracle.recordViolation("\(command.prefix(3)) failed on node \(node): \(reply!)")
+      oracle.recordViolation("\(command[0]) failed on node \(node): \(reply!)")
     }
     return replies
   }
@@ -92,12 +100,19 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     case .tiny: for _ in 0..<800 { add(random.text(bytes: 24)) }
     case .huge: add(random.text(bytes: 60_000 + random.next(below: 60_000)))
     case .compressible:
-      for _ in 0..<50 { add(random.text(bytes: 400) + String(repeating: "x", count: 1600)) }
+      for _ in 0..<50 { add(random.text(bytes: 400) + Self.padding) }
     case .repeated:
       for _ in 0..<25 {
         let body = random.text(bytes: 1000)
         for stream in [nil, "jobs", "other"] { add(body, to: stream) }
       }
+    case .periodic: add(String(repeating: random.text(bytes: 5000), count: 3))
+    case .fannedOut:
+      let body = random.text(bytes: 10_000) + String(repeating: Self.padding, count: 4)
+      for _ in 0..<5 { add(body) }
+    case .mixed:
+      add(random.text(bytes: 20_000), to: "other")
+      add(String(repeating: Self.padding, count: 40))
     case .strings:
       for _ in 0..<4 {
         stringCount += 1
@@ -124,9 +139,9 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   }
 
   /// Takes jobs, acknowledges each, and trims them.
-  private func work(on node: NodeID) async {
+  private func work(on node: NodeID, mayBeFull: Bool = false) async {
     let read = ["XREADGROUP", "GROUP", "workers", "w", "COUNT", "5", "STREAMS", "jobs", ">"]
-    let reply = await send([read], to: node, mayBeFull: hasIdleGroups)[0]
+    let reply = await send([read], to: node, mayBeFull: hasIdleGroups || mayBeFull)[0]
     let ids = (try? reply?.recordsOfOneStream.elements.map { try $0.elements[0].string }) ?? []
     for id in ids { await send([["XACK", "jobs", "workers", id]], to: node) }
     if let last = ids.last { await send([["XTRIM", "jobs", "MINID", last]], to: node) }
@@ -150,7 +165,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     case 0..<7: for _ in 0..<4 { _ = await append(to: node, &random) }
     case 7: await createGroups(on: node)
     case 8: await deleteNothing(on: node, &random)
-    case 9: await work(on: node)
+    // Under faults, the only quorum can include the smaller disk.
+    case 9: await work(on: node, mayBeFull: disks.hasSmallerDisk)
     case 10 where hasIdleGroups: await readWithoutAcknowledging(on: node, &random)
     default: await send([["XTRIM", "other", "MAXLEN", "\(random.next(below: 500))"]], to: node)
     }

@@ -23,6 +23,9 @@ struct SmallDisks: Sendable {
   /// Whether a node is outside of every quorum that the cluster needs, and may run out of space.
   func isSmaller(_ node: NodeID) -> Bool { layout == .oneSmaller && node == exception }
 
+  var hasSmallerDisk: Bool { layout == .oneSmaller }
+  var hasLargerDisk: Bool { layout == .oneLarger }
+
   /// Returns the capacity of a node's disk. An operator enlarges a smaller disk in the end.
   func capacity(of node: NodeID, isEnlarged: Bool) -> Int? {
     if isSmaller(node), !isEnlarged { return bytes / 2 }
@@ -48,11 +51,12 @@ struct SmallDisks: Sendable {
 extension SplitMix64 {
   /// Returns text that LZ4 cannot compress.
   mutating func text(bytes: Int) -> String {
-    var bits: UInt64 = 0
-    let characters = (0..<bytes).map { i in
-      bits = i % 8 == 0 ? next() : bits >> 8
-      return 48 + UInt8(bits & 63)
+    var characters = [UInt8](repeating: 0, count: bytes + 8)
+    var span = characters.mutableSpan
+    for start in stride(from: 0, to: bytes, by: 8) {
+      let bits = next() & 0x3F3F_3F3F_3F3F_3F3F + 0x3030_3030_3030_3030
+      for i in 0..<8 { span[start + i] = UInt8(truncatingIfNeeded: bits &>> (8 * i)) }
     }
-    return String(decoding: characters, as: UTF8.self)
+    return String(decoding: characters[..<bytes], as: UTF8.self)
   }
 }
