@@ -17,6 +17,11 @@ import Testing
     #expect(ClusterExplorer(seed: seed, steps: 5000).run().violation == nil)
   }
 
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  func soleMemberStartsIfOnlyACompactedEntryOfABatchIsCorrupt() {
+    #expect(ClusterExplorer(seed: 62_007_980, steps: 5000).run().violation == nil)
+  }
+
   @Test func sameSeedOrReplayProducesSameHistory() {
     for seed in 1...10 as ClosedRange<UInt64> {
       let explorer = ClusterExplorer(seed: seed, steps: 500)

@@ -17,6 +17,9 @@ package struct NodeRecovery: Sendable {
   package private(set) var configurations: [ConfigurationEntry] = []
   /// The entries after the snapshot that must be fetched from peers.
   package private(set) var unreadable = RangeSet<LogIndex>()
+  /// The unreadable entries that need no peer after all, because only compacted entries of their
+  /// batch are corrupt.
+  private var rebuildable = RangeSet<LogIndex>()
   /// The unreadable entries that are or may be configuration entries.
   package private(set) var unknownConfigurations = RangeSet<LogIndex>()
   /// The reason that the node must not start, which is set if it needs peers and has none.
@@ -108,6 +111,11 @@ package struct NodeRecovery: Sendable {
         }
       } else if try batch.rows().contains(where: { $0.kind == .configuration }) {
         continue
+      } else if batch.header.firstIndex < log.terms.firstIndex,
+        case let needed = log.terms.firstIndex...stored.indices.upperBound,
+        batch.intactEntries(in: needed).count == needed.count
+      {
+        rebuildable.insert(contentsOf: Range(stored.indices))
       }
       unknownConfigurations.remove(contentsOf: Range(stored.indices))
     }
@@ -174,7 +182,9 @@ package struct NodeRecovery: Sendable {
       mayBeOutdated
       ? recordedMemberCount == 1 && (members.count <= 1 || isCountNewer)
       : members.map(\.incarnation) == [log.vote.incarnation]
-    guard isAlone, mayBeOutdated || !unreadable.isEmpty || incompleteRetainedRange != nil else {
+    guard isAlone,
+      mayBeOutdated || !unreadable.isSubset(of: rebuildable) || incompleteRetainedRange != nil
+    else {
       let action =
         log.loss == nil
         ? "the node starts and rebuilds this file with entries from its peers"
