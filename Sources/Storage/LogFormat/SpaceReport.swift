@@ -4,7 +4,7 @@ package enum SpaceUse: UInt8, Sendable, CaseIterable {
   case growth
   /// It adds records that the cleaner may have to move in one step.
   case records
-  /// It adds only pending records, consumers or stored replies, which a worker needs to drain a queue.
+  /// It adds only what draining needs: pending records, consumers, stored replies or expiry times.
   case delivery
   /// It adds no data. It is never rejected for lack of space, whether or not it frees any.
   case deletion
@@ -38,6 +38,10 @@ public struct SpaceReport: Hashable, Sendable {
   package var freeBytes = SpaceBudget.unlimited
   /// The value that `freeBytes` will reach without further deletions.
   package var promisedBytes = 0
+  /// The space beyond `freeBytes` that only the cleaner may use.
+  package var cleanerBytes = 0
+  /// The space that remains without a further snapshot, less what elections need. It is not sent.
+  package var unusedBytes = SpaceBudget.unlimited
   package var stepBytes = SpaceBudget.unlimited / 64
   /// Whether the live data is above the threshold.
   package var isFull = false
@@ -74,9 +78,12 @@ public struct SpaceReport: Hashable, Sendable {
     switch use {
     case .records where bytes > limit: return .tooLarge(limit: limit)
     case .growth, .records: if isFull || cost > promised { return .full }
-    case .cleaning: break
+    case .cleaning: needed -= cleanerBytes
     case .delivery, .deletion:
-      guard promised > 0 else { return use == .deletion ? .lastResort : .full }
+      guard promised > 0 else {
+        // A large deletion may be useless, so it must leave room for smaller ones.
+        return use == .deletion && pendingBytes + 4 * cost <= unusedBytes ? .lastResort : .full
+      }
       if cost > promised, bytes > limit { return .tooLarge(limit: limit) }
       needed = min(cost, promised)
     }

@@ -170,6 +170,26 @@ import Testing
     #expect(limited.node.lastPosition == LogPosition(term: 1, index: index))
   }
 
+  /// Applying the first batches of a message may be the only way to free space for the others.
+  @Test func batchesThatFitAreAppliedBeforeTheRestOfTheirMessage() throws {
+    let batches = try (1...8).map { (index: LogIndex) in
+      var builder = BatchBuilder(group: fixture.node.group, firstIndex: index)
+      builder.append(Bytes([UInt8](repeating: 1, count: 900 << 10)).span, kind: .data, term: 1)
+      return try Batch(builder.finish(.none).body)
+    }
+    fixture.step(.deadline)
+    fixture.disk.capacity = 5 << 20
+    let request = AppendRequest(
+      previous: LogPosition(), entries: LogSlice(1...8, term: 1, bytes: 7 << 20), commit: 8,
+      epoch: epoch)
+    fixture.deliver(.append(request), from: leader, term: 1, batches: batches)
+    let applied = fixture.node.applied
+    #expect(fixture.didReportDiskFull && (1..<8).contains(applied))
+    fixture.disk.capacity = nil
+    try fixture.reopen()
+    #expect(fixture.node.lastPosition.index == applied)
+  }
+
   /// A log write that is waiting for disk space does not prevent the installation of a snapshot
   /// that covers the unwritten entry.
   @Test func snapshotSupersedesWriteBlockedByFullDisk() throws {

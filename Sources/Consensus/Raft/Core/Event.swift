@@ -10,6 +10,9 @@ public enum Event: Sendable {
   case propose(Proposal)
   /// This write and all earlier writes are durable.
   case durable(WriteID)
+  /// The entries of the oldest pending write are durable through this index. Reporting this is
+  /// optional. It lets a node apply them, which can free the disk space for the others.
+  case partlyDurable(through: LogIndex)
   /// Storage failed, so pending writes will never become durable. The node halts.
   case storageFailed(String)
   /// Halts the node.

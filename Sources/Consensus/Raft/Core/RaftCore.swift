@@ -106,6 +106,7 @@ public struct RaftCore: ~Copyable {
     case .deadline: handleDeadline()
     case .propose(let proposal): propose(proposal)
     case .durable(let write): handleDurableWrite(write)
+    case .partlyDurable(let index): if !isHalted { server.completeWritePartly(through: index) }
     case .storageFailed(let message): halt(.storage(message))
     case .stop(let reason): halt(reason)
     case .hasSpace(let hasSpace):

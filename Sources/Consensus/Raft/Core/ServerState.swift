@@ -230,6 +230,11 @@ struct ServerState: ~Copyable {
     return isKnown
   }
 
+  mutating func completeWritePartly(through index: LogIndex) {
+    log.markDurable(through: min(index, writes.lastIndexOfOldest ?? 0))
+    scheduleApply()
+  }
+
   mutating func commit(through index: LogIndex) {
     guard index > log.commit else { return }
     log.commit(through: index)
@@ -316,6 +321,7 @@ struct ServerState: ~Copyable {
     var envelope = Envelope(from: id, to: peer, term: hardState.term, message)
     if space != SpaceReport(), case .appendReply(var reply) = message {
       reply.space = currentSpace
+      reply.space?.unusedBytes = SpaceBudget.unlimited
       envelope.message = .appendReply(reply)
     }
     effects.append(.send(envelope, after: termWrite.map { max($0, write ?? $0) } ?? write))

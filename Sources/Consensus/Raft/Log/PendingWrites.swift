@@ -45,6 +45,8 @@ package struct PendingWrites {
   private var lastCompletionTime = Duration.zero
 
   package var isEmpty: Bool { completedCount == writes.count }
+  /// The last entry of the oldest pending write that has not been truncated since.
+  var lastIndexOfOldest: LogIndex? { pending.first?.last }
   private var pending: ArraySlice<Write> { writes[completedCount...] }
 
   package init() {}

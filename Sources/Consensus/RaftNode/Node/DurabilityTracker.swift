@@ -8,8 +8,9 @@ import Raft
 /// - Writes complete in the order in which they were issued.
 /// - No message is released before the write that it depends on is durable.
 struct DurabilityTracker {
-  /// The writes in issue order. The ticket is `nil` while a write is waiting for disk space.
-  private var writes: [(id: WriteID, ticket: Ticket?, last: LogIndex)] = []
+  /// The writes in issue order. The ticket is `nil` while a write is waiting for disk space. A
+  /// write of several batches has an element for each, of which only the last has the ID.
+  private var writes: [(id: WriteID?, ticket: Ticket?, last: LogIndex)] = []
   /// The position in `writes` of the first write that is not durable.
   private var head = 0
   private var held: [(after: WriteID, effect: NodeEffect)] = []
@@ -21,9 +22,11 @@ struct DurabilityTracker {
   private static let heldMax = 4096
   /// All writes through this ID are durable.
   private var durable = WriteID(rawValue: 0)
+  /// The last durable entry of the next write, if only some of its batches are durable.
+  var partialIndex: LogIndex?
 
   /// Records a write. For an append, `last` is the index of its last entry.
-  mutating func begin(_ id: WriteID, _ ticket: Ticket?, last: LogIndex = .max) {
+  mutating func begin(_ id: WriteID?, _ ticket: Ticket?, last: LogIndex = .max) {
     writes.append((id, ticket, last))
   }
 
@@ -61,7 +64,8 @@ struct DurabilityTracker {
   mutating func complete(through ticket: Ticket) -> WriteID? {
     var last: WriteID?
     while head < writes.count, let writeTicket = writes[head].ticket, writeTicket <= ticket {
-      last = writes[head].id
+      last = writes[head].id ?? last
+      partialIndex = writes[head].id == nil ? writes[head].last : nil
       head += 1
     }
     // Remove the completed writes once all have completed or more than 64 have accumulated. The

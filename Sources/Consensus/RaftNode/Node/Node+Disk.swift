@@ -7,7 +7,10 @@ import Raft
 extension Node {
   mutating func jobCompleted(_ job: JobID, _ failure: StepFailure?) {
     guard SnapshotLane.owns(job) else {
+      let segmentCount = engine.manifest.segments.count
       state.engine.completed(job, failure, now: now)
+      // A lagging follower can have many segments' worth of queued writes.
+      if engine.manifest.segments.count > segmentCount { space.bytesUntilCheck = 0 }
       for warning in state.engine.drainWarnings() {
         state.report(.storageWarning(warning))
         guard let index = state.engine.takeDamagedSegment()?.end?.index else { continue }
@@ -155,6 +158,9 @@ extension Node {
       state.effects += writes.release()
       step(.durable(write))
       madeProgress = true
+    }
+    if diskFull != nil, let index = writes.partialIndex.take() {
+      step(.partlyDurable(through: index))
     }
     if receiver.isAdopting { receiver.endAdoptionIfDone(&state) }
     resumeIfRetrySucceeded()

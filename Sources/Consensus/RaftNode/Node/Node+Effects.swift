@@ -75,22 +75,19 @@ extension Node {
         state.submit { (engine) throws(LogError) in try engine.truncate(after: slice.first - 1) }
       }
     }
-    var lastTicket: Ticket?
     for stored in batches(of: append, with: attachment) {
+      var ticket: Ticket?
       // While the disk is full, only cache the batch. `retryWritesIfDue` submits it later.
-      guard !isWaitingForSpace else {
-        state.entryCache.append(stored)
-        continue
+      if !isWaitingForSpace {
+        didAppend(batchBytes: stored.batch.bytes.count)
+        ticket = state.submit { (engine) throws(LogError) in
+          try engine.append(stored.batch, from: stored.indices.lowerBound)
+        }
+        guard ticket != nil else { return }
       }
-      didAppend(batchBytes: stored.batch.bytes.count)
-      lastTicket = state.submit { (engine) throws(LogError) in
-        try engine.append(stored.batch, from: stored.indices.lowerBound)
-      }
-      guard lastTicket != nil else { return }
       state.entryCache.append(stored)
-    }
-    if lastTicket != nil || isWaitingForSpace {
-      writes.begin(write, lastTicket, last: slice.lastPosition.index)
+      let last = stored.indices.upperBound
+      writes.begin(last == slice.last ? write : nil, ticket, last: last)
     }
   }
 
