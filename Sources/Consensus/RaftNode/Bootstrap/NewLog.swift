@@ -11,11 +11,10 @@ import Raft
 /// because state machines refer to them. The caller must discard the directory if writing fails.
 package struct NewLog: ~Copyable {
   /// The number of bytes that are queued before a sync.
-  private static let pendingBytesMax = 8 << 20
-  private static let batchBytesMax = 480 << 10
+  private static let pendingBytesMax = 768 << 10
+  private static let batchBytesMin = 256 << 10
 
   private let directory: any StorageDirectory
-  private let compression: Compression
   private let boundary: LogPosition
   private let member: Member?
   private let term: Term
@@ -51,7 +50,9 @@ package struct NewLog: ~Copyable {
     as node: (id: NodeID, address: String, clusterName: ClusterName?)?, dataBytes: Int,
     options: EngineOptions, seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
-    var random = SplitMix64(seed: seed)
+    var (random, options) = (SplitMix64(seed: seed), options)
+    // The first open creates the reserve. Until then, preallocation may need its space.
+    options.reserveBytes = 0
     let incarnation = UID(using: &random)
     let group =
       ancestor.map { UID(inheritingFrom: $0.group, through: $0.lastIndex, by: incarnation) }
@@ -78,7 +79,6 @@ package struct NewLog: ~Copyable {
     self.random = random
     self.engine = engine
     self.driver = driver
-    compression = options.compression
     member = node.map { Member(id: $0.id, incarnation: incarnation, address: $0.address) }
     self.term = term + 1
   }
@@ -88,10 +88,14 @@ package struct NewLog: ~Copyable {
   }
 
   /// Appends entries, in batches that are dense, and small enough for a cleaner on a small disk.
+  ///
+  /// The entries must not grow. Those with equal times may have been compressed together, so they
+  /// stay together, and no sample decides whether to compress them.
   package mutating func append(_ entries: [Entry]) throws {
     for entry in entries {
+      let bytesMax = Self.batchBytesMin + (entry.time == time ? engine.options.batchBytesMax : 0)
       if let first = batch.entries.first,
-        batch.bytes + entry.payload.count > Self.batchBytesMax || entry.time < time
+        batch.bytes + entry.payload.count > bytesMax || entry.time < time
           || !BatchBuilder.spans(first, entry)
       {
         try appendBatch()
@@ -105,12 +109,14 @@ package struct NewLog: ~Copyable {
   private mutating func appendBatch() throws {
     let entries = exchange(&self.batch, with: ([], 0)).entries
     guard !entries.isEmpty else { return }
-    let batch = try Batch(encoding: entries, group: group, compression: compression)
+    let batch = try Batch(encoding: entries, group: group, compression: .lz4)
     let ticket = try engine.append(batch, from: entries[0].index)
     pendingBytes += batch.bytes.count + Layout.page
     guard pendingBytes >= Self.pendingBytesMax else { return }
     pendingBytes = 0
     try driver.run(&engine, untilDurable: ticket)
+    // A segment keeps its preallocated space until it is sealed.
+    while try driver.runNextJob(of: &engine) {}
   }
 
   /// Syncs and closes the log. For a cluster, it first appends the new configuration and
