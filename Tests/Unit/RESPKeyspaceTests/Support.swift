@@ -201,3 +201,16 @@ struct Shell {
     }
   }
 }
+
+extension Relocation {
+  /// Divides the records into entries.
+  func split(bytesMax: Int) -> [Relocation] {
+    var (steps, rest) = ([Relocation](), self)
+    while rest.count > 0 {
+      let parts = rest.split(after: rest.count(fitting: bytesMax))
+      steps.append(parts.step)
+      rest = parts.rest
+    }
+    return steps
+  }
+}

@@ -387,7 +387,9 @@ package struct Node: ~Copyable {
   private mutating func propose(
     _ id: RequestID, _ payloads: [Bytes], _ options: ProposalOptions
   ) {
-    let entries = PayloadBatch(payloads, kind: options.kind)
+    var entries = PayloadBatch(payloads, kind: options.kind)
+    // Moved records must not grow, as they would if a sample missed that they are compressible.
+    if options.spaceUse == .cleaning { entries.compression = .lz4 }
     if let reason = Self.rejectionReason(
       for: payloads, options.spaceUse, entryBytesMax: engine.options.entryBytesMax)
     {

@@ -9,6 +9,8 @@ import LogStorage
 struct PayloadBatch: Sendable {
   let payloads: [Bytes]
   let kind: EntryKind
+  /// Overrides the log's policy.
+  var compression: Compression?
 
   init(_ payloads: [Bytes], kind: EntryKind) {
     self.payloads = payloads
@@ -40,7 +42,7 @@ struct PayloadBatch: Sendable {
       group: group, firstIndex: first, capacity: Layout.roundUpToPage(Layout.frameHeader + bytes))
     for payload in payloads { builder.append(payload.span, kind: kind, term: term, time: time) }
     do throws(FormatError) {
-      return try Batch(builder.finish(compression).takeBody())
+      return try Batch(builder.finish(self.compression ?? compression).takeBody())
     } catch {
       preconditionFailure("failed to decode a newly built batch: \(error)")
     }

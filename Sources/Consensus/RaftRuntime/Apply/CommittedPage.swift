@@ -6,9 +6,12 @@ package struct CommittedPage: Sendable {
   package private(set) var entries: [Entry] = []
   /// The index at which the next page starts.
   package private(set) var next: LogIndex = 0
+  /// The indices of the batches that hold the entries, which may extend beyond the page.
+  package private(set) var batches: [ClosedRange<LogIndex>] = []
 
   /// Creates a page from consecutive entries, of which there must be at least one.
-  init(_ entries: [Entry]) {
+  init(_ entries: [Entry], batches: [ClosedRange<LogIndex>]) {
+    self.batches = batches
     (self.entries, next) = (entries.filter { $0.kind == .data }, entries.last!.index + 1)
   }
 
@@ -19,6 +22,7 @@ package struct CommittedPage: Sendable {
       for stored in batches where bytes < bytesMax {
         bytes += stored.batch.header.rawBytes
         next = stored.indices.upperBound + 1
+        self.batches.append(stored.batch.header.indices)
         var reader = try stored.batch.reader(in: stored.indices)
         while let entry = try reader.next() {
           if entry.kind == .data { entries.append(entry) }

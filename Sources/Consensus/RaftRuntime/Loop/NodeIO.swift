@@ -169,11 +169,13 @@ final class NodeIO: Sendable {
   func readPage(_ source: EntrySource, through wanted: LogIndex, bytesMax: Int) throws(LogError)
     -> CommittedPage
   {
+    var batches: [ClosedRange<LogIndex>] = []
     if case .disk(let request) = source, wanted < .max,
       let entries = request.readEntries(
-        through: wanted, bytesMax: bytesMax, in: directory, readerBatchCache)
+        through: wanted, bytesMax: bytesMax, in: directory, readerBatchCache,
+        didRead: { batches.append($0) })
     {
-      return CommittedPage(entries)
+      return CommittedPage(entries, batches: batches)
     }
     return try CommittedPage(try read(source, bytesMax: bytesMax), bytesMax: bytesMax)
   }

@@ -31,28 +31,38 @@ package struct Relocation: Sendable {
   fileprivate let keys: [[UInt8]]
   fileprivate var items: ArraySlice<Item>
 
-  /// The most records in one entry. Each takes time on the event loop and on the state machine.
-  private static let recordsMax = 4096
+  /// The most records in one entry, and in one that keeps a batch together. Each takes time on the
+  /// event loop and on the state machine.
+  private static let (recordsMax, batchRecordsMax) = (4096, 32_768)
 
   /// The records in log order.
   package var records: [StreamRecord] { items.map(\.record) }
 
-  /// Divides the records, in order, into parts whose payloads have about `bytesMax` bytes at most.
-  /// A larger record forms a part of its own.
-  package func split(bytesMax: Int) -> [Relocation] {
-    var (parts, rest) = ([Relocation](), items)
-    while !rest.isEmpty {
-      var bytes = 0
-      let fitting = rest.prefix(Self.recordsMax).prefix {
-        bytes += LogUsage.bytes(of: $0.record.location, key: keys[$0.stream])
-        return bytes <= bytesMax
-      }
-      var part = self
-      part.items = rest.prefix(max(fitting.count, 1))
-      parts.append(part)
-      rest = rest.dropFirst(part.items.count)
+  package var count: Int { items.count }
+
+  /// Returns how many of the first records fit in an entry of about `bytesMax`, but at least 1.
+  package func count(fitting bytesMax: Int) -> Int {
+    var bytes = 0
+    let fitting = items.prefix(Self.recordsMax).prefix {
+      bytes += LogUsage.bytes(of: $0.record.location, key: keys[$0.stream])
+      return bytes <= bytesMax
     }
-    return parts
+    return max(fitting.count, 1)
+  }
+
+  /// Adjusts the `count` of the records for an entry, so that it has all or none of those in `batch`.
+  package func count(_ count: Int, keepingTogether batch: ClosedRange<LogIndex>) -> Int {
+    let indices = items.prefix(Self.batchRecordsMax).lazy.map(\.record.location.index)
+    let end = indices.prefix { $0 <= batch.upperBound }.count
+    let start = indices.prefix { $0 < batch.lowerBound }.count
+    return end > count && start > 0 ? start : end
+  }
+
+  /// Returns the first `count` records, and the others.
+  package func split(after count: Int) -> (step: Relocation, rest: Relocation) {
+    var (step, rest) = (self, self)
+    (step.items, rest.items) = (items.prefix(count), items.dropFirst(count))
+    return (step, rest)
   }
 
   /// Returns the payload of the entry, given the body of each of `records`.

@@ -2,7 +2,7 @@
 package struct CleaningPolicy: Sendable {
   /// The space that cleaning must gain beyond what it writes, unless requests need the space.
   package var slackBytes = 128 << 20
-  /// The size of the records in one relocation entry, unless a single record is larger.
+  /// The size of the records in one relocation entry, unless a record or its batch is larger.
   package var stepBytes = 480 << 10
   /// The size of the records that are selected in one scan of the streams.
   package var planBytes = 16 << 20

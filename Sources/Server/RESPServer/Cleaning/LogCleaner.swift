@@ -10,6 +10,8 @@ import RaftNode
 /// be deleted (Raft dissertation 5.3).
 ///
 /// Invariants:
+/// - The records of a batch move in one entry. Otherwise compressed records could grow by any
+///   factor, because each part would store the content that they share.
 /// - At most one timer, scan, load or proposal is pending.
 /// - All mutable state is confined to the event loop.
 final class LogCleaner: @unchecked Sendable {
@@ -17,6 +19,7 @@ final class LogCleaner: @unchecked Sendable {
   private let host: any NodeHost
   private let loader: RecordLoader
   private let policy: CleaningPolicy
+  private let stepBytes: Int
   private let logger: Logger
   private let relocatedRecords: Counter
   private let relocatedBytes: Counter
@@ -39,6 +42,7 @@ final class LogCleaner: @unchecked Sendable {
         label: "raftlog.\(label)", dimensions: [("node", "\(configuration.id)")],
         factory: configuration.metrics)
     }
+    stepBytes = min(policy.stepBytes, configuration.options.engine.entryBytesMax / 2)
     logger = configuration.logger
     (relocatedRecords, relocatedBytes) = (counter("relocated_records"), counter("relocated_bytes"))
   }
@@ -60,7 +64,6 @@ final class LogCleaner: @unchecked Sendable {
       return checkLater()
     }
     let bytes = min(goal.bytes, policy.planBytes)
-    let stepBytes = min(policy.stepBytes, node.configuration.options.engine.entryBytesMax / 2)
     node.readImmediately { [self, ownEntries] result in
       guard let keyspace = try? result.get().keyspace else {
         host.execute { [self] in checkLater() }
@@ -68,37 +71,48 @@ final class LogCleaner: @unchecked Sendable {
       }
       // This lane is mostly idle on a leader, and neither clients nor followers wait for it.
       host.execute(on: .snapshots) { [self] in
-        var steps = keyspace.planRelocation(bytesMax: bytes)?.split(bytesMax: stepBytes) ?? []
+        var plan = keyspace.planRelocation(bytesMax: bytes)
         // Records that were just packed cannot be packed any better.
         if !goal.isNeeded, let ownEntries, keyspace.appliedIndex == ownEntries.upperBound,
-          let oldest = steps.first?.records.first, ownEntries.contains(oldest.location.index)
+          let oldest = plan?.records.first, ownEntries.contains(oldest.location.index)
         {
-          steps = []
+          plan = nil
         }
-        host.execute { [self, steps] in
-          if steps.isEmpty { checkLater() } else { load(steps[...], in: term) }
+        host.execute { [self, plan] in
+          if let plan {
+            load(plan.count(fitting: stepBytes), of: plan, in: term)
+          } else {
+            checkLater()
+          }
         }
       }
     }
   }
 
-  /// Loads and proposes the first of `steps`, and continues with the others.
-  private func load(_ steps: ArraySlice<Relocation>, in term: Term) {
-    guard let step = steps.first, node?.runtime.cleaningGoal(slackBytes: policy.slackBytes) != nil
+  /// Loads and proposes about `count` of the first records, and continues with the others.
+  private func load(_ count: Int, of plan: Relocation, in term: Term, isFirst: Bool = true) {
+    // A plan can end inside a batch, so its last step is left to the next plan.
+    guard isFirst || count < plan.count,
+      node?.runtime.cleaningGoal(slackBytes: policy.slackBytes) != nil
     else { return check() }
-    let start = host.now
-    loader.load(step.records.map(\.location)) { [self] result in
+    let (start, locations) = (host.now, plan.split(after: count).step.records.map(\.location))
+    loader.load(locations) { [self] result in
       switch result {
-      case .success(let bodies): propose(steps, bodies: bodies, in: term, startedAt: start)
+      case .success(let bodies):
+        let batch = loader.batch(at: locations[count - 1].index)
+        let end = batch.map { plan.count(count, keepingTogether: $0) } ?? count
+        guard end <= count else { return load(end, of: plan, in: term, isFirst: isFirst) }
+        propose(plan, bodies: Array(bodies[..<end]), in: term, startedAt: start)
       case .failure(let error): fail(error.cause, isCausedByRecords: error.cause.code == .storage)
       }
     }
   }
 
   private func propose(
-    _ steps: ArraySlice<Relocation>, bodies: [Bytes], in term: Term, startedAt start: Duration
+    _ plan: Relocation, bodies: [Bytes], in term: Term, startedAt start: Duration
   ) {
-    let payload = steps[steps.startIndex].encoded(bodies: bodies)
+    let (step, rest) = plan.split(after: bodies.count)
+    let payload = step.encoded(bodies: bodies)
     let (count, bytes) = (bodies.count, payload.count)
     let options = ProposalOptions(fence: term, spaceUse: .cleaning)
     node?.perform(payload: payload, options: options) { [self] result in
@@ -107,9 +121,13 @@ final class LogCleaner: @unchecked Sendable {
         case .success(let output):
           didRelocate(count, bytes: bytes, at: output.index)
           let time = start + .seconds(bytes) / policy.bytesPerSecond
-          host.execute(at: max(time, host.now)) { [self] in load(steps.dropFirst(), in: term) }
+          host.execute(at: max(time, host.now)) { [self] in
+            load(rest.count(fitting: stepBytes), of: rest, in: term, isFirst: false)
+          }
         case .failure(let error) where error.code == .overloaded:
-          host.execute(at: host.now + Self.retryInterval) { [self] in load(steps, in: term) }
+          host.execute(at: host.now + Self.retryInterval) { [self] in
+            load(count, of: plan, in: term)
+          }
         case .failure(let error): fail(error, isCausedByRecords: error.code == .tooLarge)
         }
       }

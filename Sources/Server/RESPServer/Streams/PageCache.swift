@@ -10,6 +10,7 @@ struct PageCache {
   /// The payloads of consecutive entries, in a buffer of their own so that its size is known.
   struct Page: Sendable {
     let indices: Range<LogIndex>
+    let batches: [ClosedRange<LogIndex>]
     private let payloads: Bytes
     /// The start of each entry's payload, and the end of the last. Other kinds of entry are empty.
     private let offsets: [Int]
@@ -22,7 +23,7 @@ struct PageCache {
       }
       indices = first..<max(page.next, first + 1)
       while offsets.count <= indices.count { offsets.append(end) }
-      self.offsets = offsets
+      (self.offsets, batches) = (offsets, page.batches)
       guard page.entries.count != 1 else {
         payloads = page.entries[0].payload.detached
         return
@@ -32,7 +33,9 @@ struct PageCache {
       payloads = writer.finish()
     }
 
-    fileprivate var memoryBytes: Int { payloads.capacity + 8 * offsets.count + 256 }
+    fileprivate var memoryBytes: Int {
+      payloads.capacity + 8 * offsets.count + 16 * batches.count + 256
+    }
 
     /// Returns the body of a record in one of the entries, or `nil` if it is not a valid body.
     func body(at location: RecordLocation) -> Bytes? {

@@ -83,6 +83,11 @@ final class RecordLoader: @unchecked Sendable {
     startReads()
   }
 
+  /// Returns the indices of the batch that holds the entry that was loaded last.
+  func batch(at index: LogIndex) -> ClosedRange<LogIndex>? {
+    cache.page(at: index)?.batches.first { $0.contains(index) }
+  }
+
   /// Takes bodies from the cache until one is missing. Returns `true` if the load has completed.
   private func advance(_ load: Load) -> Bool {
     let (locations, missing) = (load.locations, load.missing)

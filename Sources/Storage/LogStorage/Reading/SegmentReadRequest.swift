@@ -122,7 +122,7 @@ package struct SegmentReadRequest: Sendable {
   /// - Returns: `nil` if the first entry cannot be read. Call `read` to learn why.
   package func readEntries(
     through wanted: LogIndex, bytesMax: Int, in directory: any StorageDirectory,
-    _ cache: BatchIndexCache
+    _ cache: BatchIndexCache, didRead: (_ batch: ClosedRange<LogIndex>) -> Void = { _ in }
   ) -> [Entry]? {
     guard wanted >= first else { return nil }
     var (entries, bytes) = ([Entry](), 0)
@@ -136,6 +136,7 @@ package struct SegmentReadRequest: Sendable {
       guard let final = found.last else { return false }
       try requireCurrent(term: final.term, at: final.index, in: directory)
       entries += found
+      didRead(location.firstIndex...location.lastIndex)
       bytes += found.reduce(Layout.page) { $0 + $1.payload.count }
       return bytes < bytesMax
     }
