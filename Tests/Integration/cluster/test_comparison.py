@@ -66,3 +66,22 @@ def test_scrub_fails_if_a_member_does_not_answer(cluster):
     follower.stop()
     report = raftlog("scrub", "--at", leader.client_address, status=Exit.IO_ERROR).stdout
     assert "no corruption found" in report and f"no answer from node {follower.id}" in report
+
+
+def test_scrub_fails_if_a_listed_node_was_not_compared(cluster):
+    cluster.start()
+    leader, removed = cluster.leader(), cluster.follower()
+    raftlog("members", "remove", removed.id, "--at", leader.client_address)
+    at = f"{leader.client_address},{removed.client_address}"
+    report = raftlog("scrub", "--at", at, status=Exit.IO_ERROR).stdout
+    assert f"{removed.client_address} was not compared" in report
+
+
+def test_scrub_fails_for_unrelated_nodes_with_the_same_id(cluster):
+    cluster.nodes = cluster.create_nodes(2)
+    for node in cluster:
+        node.id = 1
+        node.start(peers=[node])
+    cluster.wait_until_ready()
+    at = ",".join(node.client_address for node in cluster)
+    assert "was not compared" in raftlog("scrub", "--at", at, status=Exit.IO_ERROR).stdout

@@ -45,6 +45,7 @@ package struct StatusFields: Sendable {
       }
       if let client = status.clientAddresses[member.id] { fields.append("client=\(client)") }
       if let version = status.supportedVersions[member.id] { fields.append("version=\(version)") }
+      fields.append("incarnation=\(member.incarnation)")
       add("member\(member.id)", fields.joined(separator: ","))
     }
   }

@@ -52,6 +52,18 @@ struct Scrub: RaftlogCommand {
     let reply = try send("VERIFY", to: client.nodes[0], with: client)
     if case .simple(let summary) = reply {
       try StandardOutput.line(summary)
+      let reports = blocking { await client.fetchStatuses() }
+      for report in reports[1..<client.nodes.count] {
+        let member = "member\(report["id"] ?? "")"
+        let incarnations = [reports[0], report].map {
+          $0[member]?.split(separator: ",").first { $0.hasPrefix("incarnation=") }
+        }
+        guard incarnations[0] == nil || incarnations[0] != incarnations[1] else { continue }
+        try StandardOutput.line(
+          "\(report.address) was not compared: it is not known as a member of the first node's cluster"
+        )
+        return .ioError
+      }
       return .clean
     }
     let message = reply.errorMessage ?? AdminClient.unexpectedReply
