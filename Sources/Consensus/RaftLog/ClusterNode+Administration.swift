@@ -161,6 +161,7 @@ extension ClusterNode {
   /// The node appends an entry, and each member hashes its state at that entry in the background:
   /// the state machine's `digest()`, the idempotency keys and the retained entries. The call waits
   /// for a member until it has been silent for 5 seconds, or has made no progress for a minute.
+  /// A member that was removed or has no leader answers with that reason.
   /// Calls that arrive during a comparison share the next one.
   ///
   /// A difference stops no node. The members log it, and report it in `Status.differingReplicas`

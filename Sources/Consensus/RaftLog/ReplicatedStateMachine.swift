@@ -112,7 +112,11 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
             do throws(ReplicatedLogError) {
               if try await runtime.hasApplied(key: envelope.key) { options.spaceUse = .deletion }
             } catch { throw uncertain ?? error }
-            if options.spaceUse == .deletion { continue }
+            if options.spaceUse == .deletion {
+              let message = "the command was executed, but its output is unavailable; try again"
+              uncertain = ReplicatedLogError(.unknownOutcome, message)
+              continue
+            }
           }
           guard error.mayHaveTakenEffect else { throw uncertain ?? error }
           guard let deadline, runtime.host.now < deadline else { throw error }

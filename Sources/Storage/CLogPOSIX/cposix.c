@@ -145,10 +145,11 @@ void raftlog_thread_detach(raftlog_thread thread) { pthread_detach((pthread_t)th
 int raftlog_lacks_inodes(const char *path) {
   struct statvfs s;
   // A file system without a fixed number of inodes reports a total of zero.
-  return statvfs(path, &s) == 0 && s.f_files > 0 && s.f_favail == 0;
+  return statvfs(path, &s) == 0 && s.f_files > 0 && s.f_favail < 16;
 }
 
 uint64_t raftlog_free_bytes(const char *path) {
+  if (raftlog_lacks_inodes(path)) return 0;
 #ifdef __APPLE__
   // Darwin's statvfs has 32-bit block counts, which cannot represent 16 TiB of 4 KiB blocks.
   struct statfs s;

@@ -238,6 +238,8 @@ public final class POSIXDirectory: StorageDirectory {
 
   /// The number of bytes available on the directory's file system, or `UInt64.max` if unknown.
   public var freeBytes: UInt64 { unsafe raftlog_free_bytes(path) }
+  /// Whether so few files can be created that `freeBytes` is 0.
+  package var lacksInodes: Bool { unsafe raftlog_lacks_inodes(path) != 0 }
 }
 
 /// Owns the locked descriptors. The kernel releases the locks if the process exits or crashes.

@@ -170,6 +170,15 @@ import Testing
     #expect(result.differing.isEmpty && result.unanswered[follower]?.contains("restarted") == true)
   }
 
+  @Test func memberWithoutALeaderSaysSo() async throws {
+    let cluster = try makeCluster()
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    cluster.host(of: leader).stallLink(to: follower, until: 100_000_000_000)
+    let (start, result) = (cluster.now, try await cluster.verify(on: 6 - leader - follower))
+    #expect(result.agreeing.count == 2 && result.unanswered[follower]?.contains("noQuorum") == true)
+    #expect(cluster.now - start < .seconds(10))
+  }
+
   @Test func replayCapturesNothing() async throws {
     let cluster = try makeCluster()
     #expect(try await cluster.verify(on: 1).isConsistent)

@@ -49,6 +49,10 @@ import Testing
     #expect(try run(seed: 79_044_919).violation == nil)
   }
 
+  @Test func comparisonEndsIfItsCoordinatorIsRemoved() throws {
+    #expect(try run(seed: 691_989_123).violation == nil)
+  }
+
   @Test func replayRepeatsTheRunAndLogsItsActions() throws {
     let first = try run(seed: 2)
     let replayed = Mutex<(UInt64, Int)>((0, 0))

@@ -44,17 +44,19 @@ final class ReplicaDigester: @unchecked Sendable {
   private let peers: PeerManager
   private let subscriptions: CommitSubscriptions
   private let pins: LogPins
+  private let monitor: ReadinessMonitor
   private let context: any NodeContext
 
   init(
     _ applier: Applier, host: any NodeHost, peers: PeerManager, subscriptions: CommitSubscriptions,
-    pins: LogPins, context: any NodeContext
+    pins: LogPins, monitor: ReadinessMonitor, context: any NodeContext
   ) {
     self.applier = applier
     self.host = host
     self.peers = peers
     self.subscriptions = subscriptions
     self.pins = pins
+    self.monitor = monitor
     self.context = context
   }
 
@@ -64,6 +66,12 @@ final class ReplicaDigester: @unchecked Sendable {
     job.requestedAt = host.now
     if job.unread == nil, index > 0, applied >= index {
       end(job, .failure("it restarted or received a snapshot during the comparison; try again"))
+    }
+    // Without a leader, this node will not receive the entry.
+    if job.unread == nil, index > 0, let readiness = monitor.outage?.readiness,
+      readiness.reason == .removed || readiness.reason == .noQuorum
+    {
+      end(job, .failure("it cannot apply entry \(index): \(readiness)"))
     }
     if job.finalAnswer == nil { renewPin(of: job) }
     let progress = job.unread == nil ? applied : progress.load(ordering: .relaxed)

@@ -48,9 +48,13 @@ package enum ControlEntry: Hashable, Sendable {
     return writer.finish()
   }
 
-  /// The options with which the entry is proposed. Only retention proceeds while disks are full.
+  /// The options with which the entry is proposed. Only those that add no state are deletions.
   func options(fence: Term?) -> ProposalOptions {
-    let use: SpaceUse = if case .retention = self { .deletion } else { .growth }
+    let use: SpaceUse =
+      switch self {
+      case .retention, .comparison: .deletion
+      default: .growth
+      }
     return ProposalOptions(fence: fence, kind: .control, spaceUse: use)
   }
 }

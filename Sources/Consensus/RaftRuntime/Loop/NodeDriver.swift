@@ -130,7 +130,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       comparisons: ComparisonCoordinator(
         host: host, peers: peers, proposals: proposals, reporter: reporter, context: self),
       digester: ReplicaDigester(
-        applier, host: host, peers: peers, subscriptions: subscriptions, pins: pins, context: self),
+        applier, host: host, peers: peers, subscriptions: subscriptions, pins: pins,
+        monitor: monitor, context: self),
       versions: VersionCoordinator(
         applier, host: host, peers: peers, proposals: proposals, context: self),
       archiver: archiver)
@@ -153,20 +154,26 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
 
   /// Measures the disk periodically, because other processes can fill it or delete the log at any
   /// time. Writes to deleted files still succeed.
-  private func measureCapacity() {
+  ///
+  /// A measurement can race with the node's own files, so the median of the last three counts.
+  private func measureCapacity(after earlier: ArraySlice<Int> = []) {
     guard let member = stage.member else { return }
     let estimate = member.node.fileBytes
     io.run(on: .reader) { directory in
-      (directory.measureCapacity(estimate: estimate), directory.hasLostItsLog)
-    } then: { [self] capacity, isLost in
+      let lacksInodes = (directory as? POSIXDirectory)?.lacksInodes ?? false
+      return (directory.measureCapacity(estimate: estimate), directory.hasLostItsLog, lacksInodes)
+    } then: { [self] capacity, isLost, lacksInodes in
+      reporter.record(lacksInodes: lacksInodes)
       guard !isLost else {
         let message =
           "the log in \(options.path) was deleted while the node ran; replace this node, or "
           + "restore a backup if it was the only one"
         return finish(NodeError(code: .inconsistent, message: message))
       }
-      if let capacity { step(.capacityMeasured(capacity)) }
-      host.execute(at: host.now + Self.capacityInterval) { [self] in measureCapacity() }
+      let recent = capacity.map { earlier.suffix(2) + [$0] } ?? earlier
+      if capacity != nil { step(.capacityMeasured(recent.sorted()[recent.count / 2])) }
+      host.execute(at: host.now + Self.capacityInterval) { [self] in measureCapacity(after: recent)
+      }
     }
   }
 
@@ -191,6 +198,9 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     waiters.update(isLaneBlocked: monitor.isStateMachineStalled)
     subscriptions.failRequests(in: outage, isReaderStalled: monitor.isReaderStalled)
     proposals.update(outage, areWritesStalled: monitor.areWritesStalled, context: self)
+    if member.node.isOutOfSpace {
+      proposals.abandonWrites(proposedBy: host.now - options.stallTimeout * 2, context: self)
+    }
     if !isShutdownAnnounced { declineLeadershipIfStalled(member) }
     host.execute(at: host.now + ReadinessMonitor.interval) { [self] in watchReadiness() }
   }

@@ -26,6 +26,7 @@ final class NodeReporter: @unchecked Sendable {
   /// Logs recovery findings and non-fatal I/O errors. Thread-safe.
   let storage: StorageReporter
   private let logger: Logger
+  private var lacksInodes = false
   private var metrics: NodeMetrics
   // Copies of the timers in `metrics`, for use on the lanes. Reading `metrics` from a lane would be
   // a data race, because the event loop mutates it.
@@ -262,6 +263,11 @@ final class NodeReporter: @unchecked Sendable {
 
   func diskFull(_ error: LogError) {
     logger.error("disk full; only deletions are accepted", metadata: ["error": "\(error)"])
+  }
+
+  func record(lacksInodes: Bool) {
+    guard !exchange(&self.lacksInodes, with: lacksInodes), lacksInodes else { return }
+    logger.error("the file system has no free inodes (df -i); delete other files on it")
   }
 
   func diskSpaceAvailable() { logger.notice("disk space is available again") }

@@ -145,8 +145,11 @@ final class ProposalPipeline: @unchecked Sendable {
   func update(_ outage: Outage?, areWritesStalled: Bool, context: some NodeContext) {
     self.areWritesStalled = areWritesStalled
     isRemoved = outage?.readiness.reason == .removed
-    guard let outage else { return }
-    for id in requests.writes(proposedBy: outage.cutoff) { resolve(id, .unknown, context: context) }
+    if let outage { abandonWrites(proposedBy: outage.cutoff, context: context) }
+  }
+
+  func abandonWrites(proposedBy time: Duration, context: some NodeContext) {
+    for id in requests.writes(proposedBy: time) { resolve(id, .unknown, context: context) }
     proposeReadyBatches(context: context)
   }
 

@@ -50,7 +50,7 @@ void raftlog_thread_join(raftlog_thread thread);
 /// Detaches a thread. The thread must not have been joined or detached.
 void raftlog_thread_detach(raftlog_thread thread);
 
-/// Returns nonzero if the file system of `path` has no inode for another file.
+/// Returns nonzero if the file system of `path` has almost no free inodes. It then counts as full.
 int raftlog_lacks_inodes(const char *path);
 
 /// Returns the number of bytes available on the file system of `path`, or UINT64_MAX if unknown.

@@ -100,7 +100,7 @@ struct StatusTable {
     (
       "disk_full",
       "has a full disk or log: writes that need its space fail with MISCONF; delete data, free "
-        + "disk space or raise --log-max"
+        + "disk space or inodes, or raise --log-max"
     ),
   ]
 
