@@ -22,6 +22,8 @@ package struct SpaceBudget: Sendable {
     package var bytes: Int
     /// The part of `bytes` that a repack is about to free.
     package var paddingBytes = 0
+    /// The part of `bytes` after the last entry, which a crash has left behind.
+    package var tailBytes = 0
     /// The uncompressed size of the entries, and of the live records among them.
     package var entryBytes = 0, recordBytes = 0
     /// The uncompressed size of the records in later segments that must move before this one is free.
@@ -33,16 +35,29 @@ package struct SpaceBudget: Sendable {
 
     fileprivate var packedBytes: Int { bytes - paddingBytes }
     fileprivate var liveBytes: Int {
-      Int(Double(packedBytes) * min(Double(recordBytes) / Double(max(entryBytes, 1)), 1))
+      Int(
+        Double(packedBytes - tailBytes) * min(Double(recordBytes) / Double(max(entryBytes, 1)), 1))
+    }
+    /// The part of `liveBytes` that is garbage if only the live records are compressible.
+    fileprivate var doubtfulBytes: Int {
+      max(liveBytes - max(packedBytes - tailBytes - (entryBytes - recordBytes), 0), 0)
     }
     /// What the cleaner would write for this segment.
     fileprivate var movedBytes: Int { min(liveBytes, recordBytes) }
+
+    /// Returns the space that the cleaner needs in order to free this segment. Its entries take up to
+    /// a step, however little the segment holds.
+    fileprivate func cleaningBytes(step: Int) -> Int {
+      recordBytes > 0 ? max(movedBytes + overhangBytes, extentBytes, step) + step / 4 : 0
+    }
   }
 
   /// What a log and its snapshots occupy, and what they may occupy.
   package struct Usage: Sendable {
     /// The limit for the log, and the limit for the log and the snapshots together.
     package var quota: Int?, capacity: Int?
+    /// See `SpaceBudget.overdraftBytesMax`.
+    package var overdraftBytes = 0
     /// The size of the files that do not grow with the log.
     package var overheadBytes = 0
     /// The step on a small disk, which must cover a batch and an extent.
@@ -75,6 +90,10 @@ package struct SpaceBudget: Sendable {
   package let liveBytes: Int
   /// Whether a snapshot must free space, or show how much is needed, before it is due.
   package let needsSnapshot: Bool
+  /// How far the log must be allowed to exceed a lowered quota, so that the cleaner can shrink it.
+  package let overdraftBytesMax: Int
+  /// Whether nothing can be reclaimed without such an overdraft.
+  package let needsOverdraft: Bool
   private let segments: [Segment]
   /// The space that remains after the next snapshot has been written.
   private let (quotaFree, diskFree): (Int, Int)
@@ -94,9 +113,14 @@ package struct SpaceBudget: Sendable {
     let step = Self.stepBytes(
       of: min(quota, disk) - usage.overheadBytes, atLeast: usage.stepBytesMin)
     let (released, unapplied) = (total(.released), total(.unapplied))
-    let log = usage.overheadBytes + total(.retained) + released + unapplied
+    // A segment or a record from a larger disk needs more than the floor, which then grows.
+    let largest = usage.segments.max { $0.cleaningBytes(step: step) < $1.cleaningBytes(step: step) }
+    let excess = max((largest?.cleaningBytes(step: step) ?? 0) - 5 * step / 2, 0)
+    let log = usage.overheadBytes + total(.retained) + released + unapplied + excess
     let (newest, next) = (usage.snapshotBytes, usage.nextSnapshotBytes ?? 0)
-    quotaFree = quota - log
+    overdraftBytesMax = max(log + 7 * step - quota, 0)
+    let overdraft = min(usage.overdraftBytes, overdraftBytesMax)
+    quotaFree = quota + overdraft - log
     // The snapshot after the next one must fit too.
     diskFree = disk - log - next - max(newest, next - released)
     let free = min(quotaFree, diskFree)
@@ -108,25 +132,28 @@ package struct SpaceBudget: Sendable {
     let takesSnapshots = isAutomatic && !usage.hasSnapshotFailed
     let withoutCleaning =
       free + total(.retained, \.paddingBytes) + (takesSnapshots ? snapshotGain + unapplied : 0)
-    let cleaningGain =
-      takesSnapshots && usage.hasCleaner
-      ? Self.cleaningGain(usage.segments, free: withoutCleaning, step: step) : 0
+    let cleans = takesSnapshots && usage.hasCleaner
+    let (cleaningGain, possibleGain) =
+      cleans
+      ? Self.cleaningGain(usage.segments, free: withoutCleaning + excess, step: step) : (0, 0)
     let attainable = withoutCleaning + cleaningGain
 
     isQuotaLower = quotaFree <= (takesSnapshots ? diskFreeLater : diskFree)
     capacity = isQuotaLower ? quota : disk
-    liveBytes = capacity - attainable
-    let isFull = attainable < 10 * step + (usage.wasFull ? step / 2 : 0)
+    liveBytes = capacity + overdraft - attainable
+    needsOverdraft = cleans && isQuotaLower && attainable < 5 * step
+    let isFull = attainable - overdraft < 10 * step + (usage.wasFull ? step / 2 : 0)
     // Snapshots are cheap, and start when half of the space for growth is used. Cleaning is cheaper
     // the later it starts. Both keep room for the largest request, if the live data allows it.
     let line = SpaceUse.growth.reservedBytes(step: step)
     let room = max(
       (withoutCleaning - line) / 2, (attainable - line) / 4, min(attainable - line - step, 2 * step)
     )
-    let goal = isFull ? min(attainable, line - step / 2) : line + room
-    let needsCleaning = withoutCleaning < goal
+    let goal = isFull ? min(attainable + possibleGain, line - step / 2) : line + room
+    // Only moving the records shows whether the estimate of their size is too high.
+    let needsCleaning = withoutCleaning < goal || isFull && possibleGain > 0
     // Each round of cleaning costs a snapshot, so let the cleaner use most of the free space first.
-    let isCleaning = needsCleaning && free > 3 * step
+    let isCleaning = needsCleaning && free > 7 * step / 2
     needsSnapshot =
       isAutomatic && usage.hasNewState
       && (free < goal && snapshotGain >= step / 8 && !isCleaning
@@ -135,24 +162,30 @@ package struct SpaceBudget: Sendable {
     // Amounts below an eighth of a step are not reclaimed.
     (report.freeBytes, report.promisedBytes, report.stepBytes) = (free, goal - step / 4, step)
     (report.isFull, report.needsCleaning) = (isFull, needsCleaning)
+    report.cleanerBytes = excess
+    // Without a cleaner there is no overdraft, and only a deletion helps a log above its quota.
+    report.unusedBytes =
+      min(disk - log - newest, cleans ? quotaFree : .max) + excess - min(step, usage.stepBytesMin)
     report.countsSnapshots = isAutomatic && diskFree - line < 2 * (quotaFree - line)
     self.report = report
   }
 
-  /// Returns the space that moving the live records would free. That stops at the first segment
-  /// whose records do not fit.
-  private static func cleaningGain(_ segments: [Segment], free: Int, step: Int) -> Int {
+  /// Returns the space that moving the live records would free, and how much more it may turn out to
+  /// be. That stops at the first segment whose records do not fit.
+  private static func cleaningGain(_ segments: [Segment], free: Int, step: Int) -> (Int, Int) {
     let retained = segments.lazy.filter { $0.state == .retained }
-    var gain = 0
+    var (gain, doubtful) = (0, 0)
     for segment in retained {
       let room = free + gain - SpaceUse.cleaning.reservedBytes(step: step)
-      // The cleaner's entries take up to half a step, however little this segment needs.
-      let entry = segment.recordBytes > 0 ? max(segment.extentBytes, step / 2) + 2 * Layout.page : 0
-      guard max(segment.movedBytes + segment.overhangBytes, entry) <= room else { break }
+      guard segment.cleaningBytes(step: step) <= room else { break }
       gain += segment.packedBytes - segment.liveBytes
+      // Moving an oversized segment also returns the space that is kept for that.
+      let isOversized = segment.movedBytes > 2 * max(step, segment.extentBytes)
+      doubtful += isOversized ? segment.movedBytes : segment.doubtfulBytes
     }
-    // Cleaning always leaves a first segment that is partly moved.
-    return max(gain - min(retained.first.map { $0.bytes + $0.extentBytes } ?? 0, step), 0)
+    // Cleaning always leaves a first segment that is partly moved, and doubt about the last.
+    let remainder = min(retained.first.map { $0.bytes + $0.extentBytes } ?? 0, step)
+    return (max(gain - remainder, 0), max(doubtful - 2 * step, 0))
   }
 
   // MARK: Decisions
@@ -162,12 +195,14 @@ package struct SpaceBudget: Sendable {
   /// Whether requests wait, or soon will, until space has been reclaimed.
   package var isShort: Bool { report.isFull || report.freeBytes < report.promisedBytes }
   /// The disk space for the temporary file of a repack.
-  package var repackBytesMax: Int { diskFree }
+  package var repackBytesMax: Int { diskFree + report.cleanerBytes }
   /// The entries after which the archive needs a new base. Those until the next snapshot take at most
   /// the rest of the space for growth, so that every restore point fits.
   package var restoredEntryBytesMax: Int { max((thresholdBytes - liveBytes) / 4, report.stepBytes) }
-  /// The padding that the log may keep, and the growth after which to decide again.
+  /// The padding that the log may keep.
   package var toleranceBytes: Int { report.stepBytes / 4 }
+  /// The growth after which to decide again.
+  package var checkIntervalBytes: Int { max(min(toleranceBytes, report.unusedBytes / 4), 1) }
 
   /// Returns whether the node can keep this much more than it needs, for a reader, a follower or the
   /// archive, or in case of corruption.

@@ -110,7 +110,7 @@ class NetworkCluster(Cluster, contextlib.AbstractContextManager):
         kill_children()
         self._cleanup.close()
 
-    def create(self, size=3, volume_bytes=None, memory_bytes=None):
+    def create(self, size=3, volume_bytes=None, memory_bytes=None, inodes=100_000):
         """Creates the hosts without starting the nodes. `volume_bytes` gives each one a tmpfs."""
         assert not self.nodes, "the hosts already exist"
         original = self._open("/proc/thread-self/ns/net")
@@ -130,7 +130,8 @@ class NetworkCluster(Cluster, contextlib.AbstractContextManager):
             devices[id] = self._connect(node, clients)
             node.memory_bytes = memory_bytes
             if volume_bytes:
-                mount("volume", node.volume, "tmpfs", options=f"size={volume_bytes},mode=755")
+                options = f"size={volume_bytes},nr_inodes={inodes},mode=755"
+                mount("volume", node.volume, "tmpfs", options=options)
                 self._cleanup.callback(system_call, "umount2", bytes(node.volume), MNT_DETACH)
             self.nodes.append(node)
         namespaces = [clients, *(node.namespace for node in self)]

@@ -40,10 +40,8 @@ def test_runtime(seeds, scale):
     simulate("runtime", seeds(scale(900, extended=5000)), "--require-coverage")
 
 
-# Fixed seeds, because about 3% of all seeds still have a finding; see Docs/Internals/Testing.md.
-@pytest.mark.parametrize("passing", ["1-18", "20-44", "46-62", "64-100"])
-def test_runtime_on_small_disks(passing):
-    simulate("runtime", f"--seeds={passing}", "--small-disks")
+def test_runtime_on_small_disks():
+    simulate("runtime", "--seeds=1-200", "--small-disks")
 
 
 def test_runtime_is_reproducible_across_processes(seeds):

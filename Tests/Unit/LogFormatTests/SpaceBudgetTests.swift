@@ -43,7 +43,7 @@ import Testing
       (58, 2, [.full, .full, .wait], true),
       // Another process has taken the floor.
       (61, 0, [.full, .full, .lastResort], false),
-      (10, 53, [.full, .full, .lastResort], false),
+      (10, 52, [.full, .full, .lastResort], false),
     ] as [(Int, Int, [SpaceReport.Admission], Bool)], [1, 8])
   func admissionFollowsTheLiveData(
     _ row: (live: Int, garbage: Int, expected: [SpaceReport.Admission], cleans: Bool),
@@ -104,6 +104,49 @@ import Testing
   @Test func failedSnapshotPromisesNothingAndIsRepeated() {
     let budget = budget(released: 58) { $0.hasSnapshotFailed = true }
     #expect(budget.report.admission(of: .growth, bytes: 100) == .full && budget.needsSnapshot)
+  }
+
+  @Test(arguments: [false, true])
+  func lastDeletionsLeaveRoomForSmallerOnesAndForElections(isQuota: Bool) {
+    let (tight, full) = (
+      budget(live: log(live: 62), isQuota: isQuota).report,
+      budget(live: log(live: 63), isQuota: isQuota).report
+    )
+    #expect(tight.admission(of: .deletion, bytes: 100) == .lastResort)
+    #expect(tight.admission(of: .deletion, bytes: Self.step / 2) == .full)
+    #expect(full.admission(of: .deletion, bytes: 100) == .full)
+  }
+
+  @Test(arguments: [(56, 1, false), (56, 50, true), (50, 50, false)])
+  func fullLogIsCleanedIfItsGarbageMayBeIncompressible(count: Int, ratio: Int, cleans: Bool) {
+    let budget = budget(live: Array(repeating: 0.99, count: count), compression: ratio)
+    #expect(budget.report.needsCleaning == cleans)
+  }
+
+  @Test(arguments: [(10, false), (60, true)])
+  func overdraftLetsTheCleanerShrinkALogAboveItsQuota(live: Int, isFull: Bool) {
+    let shares = log(live: live, garbage: 80 - live)
+    #expect(budget(live: shares).needsOverdraft && !budget(live: log(live: 56)).needsOverdraft)
+    let report = budget(live: shares) { $0.overdraftBytes = .max }.report
+    #expect(report.needsCleaning && report.isFull == isFull)
+    #expect(report.admission(of: .cleaning, bytes: Self.step) == .accept)
+    #expect(report.admission(of: .growth, bytes: 100) == (isFull ? .full : .wait))
+  }
+
+  @Test func oversizedSegmentRaisesTheFloor() {
+    var large = SpaceBudget.Segment(.retained, bytes: 12 * Self.step)
+    (large.entryBytes, large.recordBytes) = (large.bytes, large.bytes)
+    let report = budget(live: log(live: 0, garbage: 38)) { $0.segments.insert(large, at: 1) }.report
+    #expect(report.needsCleaning && !report.isFull)
+    #expect(report.admission(of: .deletion, bytes: Self.step / 2) == .wait)
+    #expect(report.admission(of: .cleaning, bytes: large.bytes) == .accept)
+  }
+
+  @Test func tailThatACrashLeftIsUsedButNotLive() {
+    let budget = budget(live: log(live: 50)) {
+      ($0.segments[2].bytes, $0.segments[2].tailBytes) = (9 * Self.step, 8 * Self.step)
+    }
+    #expect(budget.report.freeBytes == 6 * Self.step && budget.liveBytes == 51 * Self.step)
   }
 
   @Test func cleaningOfAHalfFullLogWaitsUntilItGainsMuch() {

@@ -92,6 +92,15 @@ import Testing
     #expect(keyspace.snapshotRecords == replica.snapshotRecords)
   }
 
+  @Test func snapshotEstimateCoversSmallCachedReplies() throws {
+    var keyspace = Keyspace()
+    try run([command("SET k", valueBytes: 200)], on: &keyspace)
+    for i in 1...100 {
+      try run([command("RAFT SESSION"), command("RAFT SESSION \(i) 1 GETEX k")], on: &keyspace)
+    }
+    #expect(keyspace.snapshotRecords.reduce(0) { $0 + $1.count } <= keyspace.snapshotBytesEstimate)
+  }
+
   @Test func elementsOfACachedReplyCountWithTheirMemory() throws {
     var table = SessionTable<Reply>()
     table.record(1, in: table.open(), reply: .array(Array(repeating: .bulk("v"), count: 1000)))

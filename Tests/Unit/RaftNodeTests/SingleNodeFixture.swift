@@ -162,7 +162,7 @@ final class SingleNodeFixture {
     case .restoreSnapshot(_, let uid): return .snapshotRestored(uid)
     case .apply(let index):
       guard appliesEntries else { return nil }
-      let liveData = snapshotBytes.map { LiveData(snapshotBytes: $0) }
+      let liveData = snapshotBytes.map { LiveData(snapshotBytes: $0, addedBytes: $0) }
       return .applied(index, firstRetained: firstRetained, liveData: liveData)
     case .captureSnapshot: snapshotRequestCount += 1
     case .saveSnapshot(let header): return .snapshotSaved(header.uid, Result { try save(header) })

@@ -12,9 +12,8 @@ struct Retention {
   private(set) var liveData: LiveData?
   /// Whether the state machine has reported since it was started or restored.
   private(set) var isReported = false
-  /// The value of `LiveData.snapshotBytes` for the newest snapshot, or 0 if it is unknown.
-  private(set) var snapshotEstimate = 0
-  private var capturedEstimate = 0
+  /// The values of `LiveData.addedBytes` for the newest snapshot, and for the one in progress.
+  private(set) var addedBytes = (published: 0, captured: 0)
   /// The last applied index at which `firstIndex` was set.
   private var lastRetainingIndex: LogIndex = 0
 
@@ -23,11 +22,11 @@ struct Retention {
     (firstIndex, self.liveData, isReported) = (firstRetained, liveData, true)
   }
 
-  mutating func didCapture() { capturedEstimate = liveData?.snapshotBytes ?? 0 }
-  mutating func didPublish() { snapshotEstimate = capturedEstimate }
+  mutating func didCapture() { addedBytes.captured = liveData?.addedBytes ?? 0 }
+  mutating func didPublish() { addedBytes.published = addedBytes.captured }
 
   mutating func didRestore(from snapshot: SnapshotInfo) {
-    (liveData, isReported, snapshotEstimate, capturedEstimate) = (nil, false, 0, 0)
+    (liveData, isReported, addedBytes) = (nil, false, (0, 0))
     guard snapshot.boundary != snapshot.position else { return }
     (firstIndex, lastRetainingIndex) = (snapshot.boundary.index + 1, snapshot.position.index)
   }

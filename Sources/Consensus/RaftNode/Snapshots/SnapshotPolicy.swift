@@ -84,7 +84,7 @@ struct SnapshotSchedule {
   /// The growth of the log since the state was captured for the next snapshot.
   private var bytesSinceCapture = 0
   private var notBefore = Duration.zero
-  /// Whether the last attempt has failed.
+  /// Whether the last attempt has failed, and the disk has not grown since.
   private(set) var hasFailed = false
   /// The backoff to apply after the next failure.
   private var backoff: Duration
@@ -128,8 +128,8 @@ struct SnapshotSchedule {
     backoff = min(backoff * 2, Self.backoffMax)
   }
 
-  /// Allows another attempt at an urgent snapshot of an unchanged state.
-  mutating func allowRetry() { lastAttempt?.isRepeat = false }
+  /// Forgets a failure whose cause may be gone.
+  mutating func allowRetry() { if hasFailed { (notBefore, hasFailed) = (.zero, false) } }
 
   /// Returns whether to request a snapshot now.
   ///

@@ -7,10 +7,12 @@ package struct LiveData: Sendable {
 
   /// An upper bound on the size of a snapshot.
   package var snapshotBytes: Int
+  /// The most that the entries since the state was restored can have added to a snapshot.
+  package var addedBytes: Int
   /// Oldest first.
   package var extents: [Extent]
 
-  package init(snapshotBytes: Int, extents: [Extent] = []) {
-    (self.snapshotBytes, self.extents) = (snapshotBytes, extents)
+  package init(snapshotBytes: Int, addedBytes: Int, extents: [Extent] = []) {
+    (self.snapshotBytes, self.addedBytes, self.extents) = (snapshotBytes, addedBytes, extents)
   }
 }

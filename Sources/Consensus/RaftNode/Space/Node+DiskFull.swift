@@ -32,7 +32,10 @@ extension Node {
   /// Schedules a retry of requests that failed for lack of space. The log remains usable.
   mutating func handleDiskFull(_ failure: FailedRequests) {
     writes.markFailed(failure.tickets)
-    if failure.error.code != .quotaExceeded, !exchange(&space.hasWriteFailed, with: true) {
+    // Requests must not wait for a cleaner whose own entry does not fit.
+    let isStuck = diskFull?.isWaiting == false && core.roleKind == .leader && !isReclaiming
+    if failure.error.code != .quotaExceeded || isStuck, !exchange(&space.hasWriteFailed, with: true)
+    {
       state.report(.diskFull(failure.error))
     }
     if diskFull == nil { step(.hasSpace(false)) }

@@ -12,10 +12,12 @@ struct SpaceState {
   fileprivate var neededLogBytes = 0
   /// The last report that the core has received.
   fileprivate var report = SpaceReport()
-  /// Whether the headroom stays released until there is enough space for it.
-  var isHeadroomReleased = false
-  /// Whether the writes that are being retried failed on the disk, and not at a limit of the node's.
+  /// The requested size of the headroom file, which is 0 while it is released.
+  var headroomBytes = 0
+  /// Whether the writes that are being retried failed on the disk, or at a limit that will not move.
   var hasWriteFailed = false
+  /// See `SpaceBudget.overdraftBytesMax`. It is set once the log has been replayed, and only falls.
+  fileprivate var overdraftBytes: Int?
   fileprivate var checkedAppendedBytes = 0
   /// The growth after which the next check is due. A check is due at once if this is not positive.
   var bytesUntilCheck = 0
@@ -25,7 +27,8 @@ struct SpaceState {
   /// Returns whether the node can keep the last `logBytes` of its log, and older snapshots.
   func fits(logBytes: Int = 0, snapshotBytes: Int = 0) -> Bool {
     let held = heldBytes(of: logBytes)
-    return held + snapshotBytes == 0 || budget.fits(logBytes: held, snapshotBytes: snapshotBytes)
+    return held + snapshotBytes == 0
+      || budget.fits(logBytes: held + headroomBytes, snapshotBytes: snapshotBytes)
   }
 
   /// Returns the part of the last `logBytes` of the log that the node does not need itself.
@@ -47,12 +50,18 @@ extension Node {
   /// The estimated size of the log and the published snapshots.
   package var fileBytes: Int { engine.diskBytes + newestSnapshotBytes * snapshots.count }
 
+  /// Whether space may return without another entry.
+  var isReclaiming: Bool {
+    budget.needsSnapshot || snapshots.isTaking || engine.isRepacking
+      || applied < min(core.commitIndex, durableIndex)
+  }
+
   private var newestSnapshotBytes: Int { snapshots.newest?.bytes ?? 0 }
 
   /// Whether there is space for the preallocated files, the fallback snapshot and the compacted log.
   private var allFilesFit: Bool {
     space.fits(
-      logBytes: engine.diskBytes - engine.overheadBytes,
+      logBytes: engine.diskBytes - engine.overheadBytes - space.headroomBytes,
       snapshotBytes: newestSnapshotBytes * max(snapshots.count - 1, 0))
   }
 
@@ -64,15 +73,15 @@ extension Node {
   var nextSnapshotBytes: Int? {
     guard schedule.policy.isAutomatic else { return nil }
     let (newest, index) = (newestSnapshotBytes, snapshotIndex ?? 0)
-    guard let estimate = retention.liveData?.snapshotBytes else {
+    guard let live = retention.liveData else {
       return newest + (retention.firstIndex == nil ? engine.entryBytes(after: index) : 0)
     }
     // The leader has reserved space for the unapplied entries, unless this node lags by segments.
     let next = engine.manifest.segments.last { $0.firstIndex <= applied }?.end?.index
     let unapplied = engine.entryBytes(after: next ?? .max)
     guard applied > index else { return newest + unapplied }
-    let growth = engine.entryBytes(after: index) + max(estimate - retention.snapshotEstimate, 0)
-    return min(newest + growth, estimate + Layout.page + unapplied)
+    let growth = max(live.addedBytes - retention.addedBytes.published, 0)
+    return min(newest + growth, live.snapshotBytes) + Layout.page + unapplied
   }
 
   private func measureSegments() -> [SpaceBudget.Segment] {
@@ -86,6 +95,10 @@ extension Node {
         record.firstIndex > applied && !retainsAll
         ? .unapplied : last <= released || retention.firstIndex == nil ? .released : .retained
       var segment = SpaceBudget.Segment(state, bytes: density.fileBytes)
+      // Such a segment is never sealed, and so keeps its preallocated size.
+      if record.hasDiscardedTail, record.seal == nil, record.capacity > segment.bytes {
+        (segment.bytes, segment.tailBytes) = (record.capacity, record.capacity - segment.bytes)
+      }
       if state == .retained {
         if record.end != nil, engine.isRepacking { segment.paddingBytes = density.paddingBytes }
         while let extent = extents.first, extent.firstIndex <= last {
@@ -120,7 +133,14 @@ extension Node {
       applied > snapshotIndex ?? 0 && applied >= min(core.commitIndex, recoveredLastIndex)
     (usage.hasSnapshotFailed, usage.wasFull) = (schedule.hasFailed, budget.report.isFull)
     usage.hasCleaner = retention.liveData != nil
+    if space.overdraftBytes == nil, retention.isReported, applied >= recoveredLastIndex {
+      space.overdraftBytes = SpaceBudget(usage).needsOverdraft ? .max : 0
+    }
+    usage.overdraftBytes = space.overdraftBytes ?? 0
     space.budget = SpaceBudget(usage)
+    if usage.overdraftBytes > budget.overdraftBytesMax {
+      space.overdraftBytes = budget.overdraftBytesMax
+    }
     space.neededLogBytes = usage.segments.reduce(0) { $0 + $1.bytes }
     return usage
   }
@@ -128,7 +148,7 @@ extension Node {
   /// Computes the budget, reports it to the core, and frees space if necessary.
   mutating func checkSpace() {
     let usage = measureSpace()
-    (space.bytesUntilCheck, space.deadline) = (diskFull == nil ? budget.toleranceBytes : 0, nil)
+    (space.bytesUntilCheck, space.deadline) = (diskFull == nil ? budget.checkIntervalBytes : 0, nil)
     guard core.roleKind != .halted else { return }
     reportSpace()
     limitEngine(usage)
@@ -162,13 +182,13 @@ extension Node {
     // The headroom is a part of the free space. A log that does not grow has no use for it.
     let hasGrown = exchange(&space.checkedAppendedBytes, with: appendedBytes) != appendedBytes
     if !budget.fits(logBytes: headroom) {
-      if hasGrown || snapshots.isTaking { space.isHeadroomReleased = true }
-    } else if diskFull == nil, !snapshots.isTaking {
-      space.isHeadroomReleased = false
+      if hasGrown || snapshots.isTaking { space.headroomBytes = 0 }
+    } else if diskFull == nil, !snapshots.isTaking, usage.capacity != nil,
+      budget.report.freeBytes >= budget.report.promisedBytes
+    {
+      space.headroomBytes = headroom
     }
-    if usage.capacity != nil {
-      state.engine.setHeadroom(bytes: space.isHeadroomReleased ? 0 : headroom)
-    }
+    if usage.capacity != nil { state.engine.setHeadroom(bytes: space.headroomBytes) }
     // Retry a failed write with the smallest segment that holds it. Once space has returned, the
     // remaining writes share segments again, because each new segment takes several syncs.
     let needsSmallest =
@@ -176,15 +196,18 @@ extension Node {
     state.engine.limitSegments(toBytes: needsSmallest ? 0 : step)
     state.engine.limitRepacking(toBytes: budget.repackBytesMax, padding: budget.toleranceBytes)
     // Preallocation must not take the space of the next snapshot, as long as that can free any.
-    // Nothing paces a follower outside of the quorum, so it also keeps some space for a repack.
-    let isReclaiming =
-      budget.needsSnapshot || snapshots.isTaking || engine.isRepacking
-      || applied < min(core.commitIndex, durableIndex)
-    let limit = usage.capacity.map { $0 - usage.snapshotBytes - (usage.nextSnapshotBytes ?? 0) }
-    let hasFailed = usage.hasSnapshotFailed && engine.diskBytes > limit ?? .max
-    state.engine.diskBytesMax =
-      hasFailed || diskFull != nil && !isReclaiming
-      ? nil : limit.map { $0 - (core.roleKind == .leader ? 0 : step / 2) }
+    // Nothing paces a follower outside of the quorum, so half a step also stays free for a repack.
+    let slack = (core.roleKind == .leader ? min(step, usage.stepBytesMin) : step) / 2
+    let reserved = usage.snapshotBytes + (usage.nextSnapshotBytes ?? 0) + slack
+    let isBlocked =
+      usage.hasSnapshotFailed && engine.diskBytes + reserved > usage.capacity ?? .max
+      || diskFull != nil && !isReclaiming
+    // Only a later entry can help then. Space that has not been measured yet is for the snapshot.
+    let disk = usage.capacity.map {
+      min($0, SpaceBudget.unlimited) - (isBlocked ? -step : reserved)
+    }
+    state.engine.diskBytesMax = min(
+      disk ?? .max, (usage.quota ?? .max) + (space.overdraftBytes ?? 0))
     // Only a segment that has ended can be deleted.
     let active = usage.segments[usage.segments.count - 2]
     let isIdle = snapshotIndex == engine.lastIndex && active.state == .released
@@ -210,10 +233,9 @@ extension Node {
   mutating func makeSpaceForSnapshot() {
     guard isLowOnSpace else { return }
     space.bytesUntilCheck = 0
-    // Ending the active segment lets compaction delete it, and corrects `nextSnapshotBytes`. It also
-    // spares a transfer from holding that segment's entries.
+    // Ending the active segment lets compaction delete it. It also spares a transfer from holding
+    // that segment's entries.
     if releasedIndex >= engine.manifest.active?.firstIndex ?? 0 || sender.needsFreshSnapshot
-      || nextSnapshotBytes ?? 0 > newestSnapshotBytes + budget.report.stepBytes / 2
       || budget.report.freeBytes < 0
     {
       state.engine.releaseUnusedSpace()
@@ -239,7 +261,7 @@ extension Node {
 
   /// Releases the headroom after a write has failed.
   mutating func releaseHeadroom() {
-    space.isHeadroomReleased = true
+    space.headroomBytes = 0
     space.bytesUntilCheck = 0
   }
 }

@@ -207,7 +207,7 @@ extension ByteWriter {
     u64(reply.round)
     u8(reply.space == nil ? 0 : 1)
     if let space = reply.space {
-      for bytes in [space.freeBytes, space.promisedBytes, space.stepBytes] {
+      for bytes in [space.freeBytes, space.promisedBytes, space.cleanerBytes, space.stepBytes] {
         u64(UInt64(truncatingIfNeeded: bytes))
       }
       u64(space.applied)

@@ -54,7 +54,7 @@ package import Raft
 ///
 ///     value?    u8 present, then the value (zero if absent)
 ///     position  term, index
-///     space     free, promised and step bytes (signed), applied index, u8 is full,
+///     space     free, promised, cleaner and step bytes (signed), applied index, u8 is full,
 ///     report    u8 needs cleaning, u8 counts snapshots
 ///     boot      counter, random value
 ///     epoch     index at which the member was added, boot?

@@ -100,6 +100,7 @@ struct PacketReader: ~Escapable {
       var space = SpaceReport()
       space.freeBytes = try size(in: -SpaceBudget.unlimited...SpaceBudget.unlimited)
       space.promisedBytes = try size(in: -SpaceBudget.unlimited...SpaceBudget.unlimited)
+      space.cleanerBytes = try size(in: 0...SpaceBudget.unlimited)
       space.stepBytes = try size(in: 0...space.stepBytes)
       (space.applied, space.isFull) = (try reader.counter(), try flag())
       (space.needsCleaning, space.countsSnapshots) = (try flag(), try flag())

@@ -23,6 +23,8 @@ package struct LogUsage: Sendable {
   package private(set) var liveBytes = 0 {
     didSet { changedBytes += abs(liveBytes - oldValue) }
   }
+  /// The total size of the bodies that `add` has received.
+  package private(set) var addedBodyBytes = 0
   /// The sum of the changes to `liveBytes` since the last `summarize`.
   private var changedBytes = 0
   /// The extents as of a recent entry, merged so that there are at most 4,096.
@@ -70,6 +72,7 @@ package struct LogUsage: Sendable {
     }
     let bytes = Self.bytes(of: location, key: key)
     table[table.count - 1].liveBytes += bytes
+    addedBodyBytes += Int(location.size)
     liveBytes += bytes
   }
 

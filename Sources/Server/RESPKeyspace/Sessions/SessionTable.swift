@@ -49,6 +49,8 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
   private var largeReplies: TreeSet<UInt64> = []
   /// The total size of the replies of `largeReplies`.
   package private(set) var largeReplyBytes = 0
+  /// The total size of the other replies.
+  private(set) var smallReplyBytes = 0
 
   /// The maximum number of sessions. Exceeding it evicts the least recently used sessions.
   package static var countMax: Int { 16_384 }
@@ -75,7 +77,7 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
 
   /// Ends all sessions. Later sessions have IDs above `id` and above all earlier IDs.
   package mutating func removeAll(skippingIDsThrough id: UInt64) {
-    (sessions, largeReplies, largeReplyBytes) = ([:], [], 0)
+    (sessions, largeReplies, largeReplyBytes, smallReplyBytes) = ([:], [], 0, 0)
     lastSessionID = max(lastSessionID, id)
   }
 
@@ -91,23 +93,32 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
   /// Replaces or removes a session, and keeps the account of large replies.
   private mutating func store(_ session: Session?, as id: UInt64) {
     var session = session
-    if largeReplies.remove(id) != nil { largeReplyBytes -= sessions[id]!.reply!.memoryBytes }
+    let oldBytes = sessions[id]?.reply?.memoryBytes ?? 0
+    if largeReplies.remove(id) != nil {
+      largeReplyBytes -= oldBytes
+    } else {
+      smallReplyBytes -= oldBytes
+    }
     let bytes = session?.reply?.memoryBytes ?? 0
     if bytes > Self.replyBytesMax {
       session?.reply = nil
     } else if bytes > Self.smallReplyBytesMax {
       largeReplies.insert(id)
       largeReplyBytes += bytes
+    } else {
+      smallReplyBytes += bytes
     }
     sessions[id] = session
-    if largeReplyBytes > Self.largeReplyBytesMax { dropOldestReplies() }
+    // Dropping in bulk amortizes the cost of sorting.
+    if largeReplyBytes > Self.largeReplyBytesMax {
+      dropLargeReplies(toBytes: Self.largeReplyBytesMax / 4 * 3)
+    }
   }
 
-  /// Drops large replies, oldest first, until a quarter of their budget is free. Dropping in bulk
-  /// amortizes the cost of sorting.
-  private mutating func dropOldestReplies() {
+  /// Drops large replies, oldest first, until the others take at most `bytes`.
+  mutating func dropLargeReplies(toBytes bytes: Int) {
     let oldestFirst = largeReplies.map { (sessions[$0]!.lastUsed, $0) }.sorted { $0 < $1 }
-    for (_, id) in oldestFirst where largeReplyBytes > Self.largeReplyBytesMax / 4 * 3 {
+    for (_, id) in oldestFirst where largeReplyBytes > bytes {
       largeReplies.remove(id)
       largeReplyBytes -= sessions[id]!.reply.take()!.memoryBytes
     }

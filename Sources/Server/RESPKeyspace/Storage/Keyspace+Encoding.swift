@@ -47,9 +47,10 @@ enum SnapshotElement: UInt8 {
 }
 
 extension Keyspace {
-  /// An upper bound on the size of a snapshot, apart from small session replies.
+  /// An upper bound on the size of a snapshot.
   package var snapshotBytesEstimate: Int {
-    usedBytes - 200 * count + sessions.largeReplyBytes + 64 * sessions.count
+    usedBytes - 200 * count + sessions.largeReplyBytes + sessions.smallReplyBytes + 64
+      * sessions.count
   }
 
   /// Encodes the keyspace and passes each record to `emit`. `KeyspaceDecoder` decodes the records.

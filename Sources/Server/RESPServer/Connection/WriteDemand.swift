@@ -29,12 +29,13 @@ struct WriteDemand {
   /// Whether a command reads values, which a session would store in its reply.
   private(set) var returnsValues = false
   private(set) var hasRecords = false
-  private var opensSession = false
+  /// Whether a command adds a session or an expiry time, which enlarges a snapshot.
+  private var addsMetadata = false
 
   /// What the commands do to the disk. `isInSession` applies to a transaction as a whole.
   func spaceUse(isInSession: Bool) -> SpaceUse {
     if growth == .data { return .growth }
-    return growth > .nothing || opensSession || isInSession && returnsValues ? .delivery : .deletion
+    return growth > .nothing || addsMetadata || isInSession && returnsValues ? .delivery : .deletion
   }
 
   mutating func add(_ command: Command) {
@@ -49,7 +50,7 @@ struct WriteDemand {
     if write.repliesWithStoredValue { returnsValues = true }
     switch write {
     case .appendToStream: hasRecords = true
-    case .session(.open): opensSession = true
+    case .session(.open), .expire, .getAndExpire: addsMetadata = true
     case .session(.perform(let inner, _)): add(inner)
     case .readGroup(let read):
       growth = max(growth, read.addsPendingRecords ? .pendingRecords : .consumers)

@@ -25,6 +25,8 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
   private static let reservedPrefix = Bytes("\nK")
 
   package private(set) var keyspace: Keyspace
+  /// See `LiveData.addedBytes`.
+  private var addedBytes = 0
   let blockedReaders: BlockedReaders
   let usage: KeyspaceUsage
 
@@ -46,7 +48,9 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
   /// The oldest entry that may hold a live stream record.
   package var firstRetainedIndex: LogIndex? { keyspace.logUsage.firstIndex }
   package var liveData: LiveData {
-    LiveData(snapshotBytes: keyspace.snapshotBytesEstimate, extents: keyspace.logUsage.summary)
+    LiveData(
+      snapshotBytes: keyspace.snapshotBytesEstimate, addedBytes: addedBytes,
+      extents: keyspace.logUsage.summary)
   }
 
   /// Applies a transaction, a relocation or a session reset. A payload that is not a server entry
@@ -58,6 +62,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     -> Output
   {
     var output = Output(index: context.index, replies: [])
+    let (estimate, bodyBytes) = (keyspace.snapshotBytesEstimate, keyspace.logUsage.addedBodyBytes)
     if !blockedReaders.isEmpty { keyspace.changedStreams = StreamChanges() }
     if let transaction = try CommittedTransaction(decoding: payload.span) {
       output.replies = keyspace.apply(
@@ -71,6 +76,10 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     {
       throw FormatError(.unsupported, "the type of the entry needs a newer raftlog version")
     }
+    // Record bodies stay in the log. An overwrite can make a state of the same size less compressible.
+    addedBytes += max(
+      payload.count - max(keyspace.logUsage.addedBodyBytes - bodyBytes, 0),
+      keyspace.snapshotBytesEstimate - estimate)
     usage.publish(keyspace)
     // Wake readers now, because the next transaction may trim the new records.
     if let changes = keyspace.changedStreams.take() {
@@ -92,6 +101,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     // throws, the node discards the state machine.
     blockedReaders.discardFrozenKeyspace()
     keyspace = keyspace.makeEmpty()
+    addedBytes = 0
     var decoder = KeyspaceDecoder(into: keyspace)
     while let record = try state.readRecord() { try decoder.add(record.span) }
     keyspace = try decoder.finish()

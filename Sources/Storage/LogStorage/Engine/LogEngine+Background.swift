@@ -89,7 +89,7 @@ extension LogEngine {
   /// The number of bytes by which the log may grow before it exceeds its quota.
   var remainingQuota: Int { quota < .max ? quota - diskBytes : .max }
 
-  private var quota: Int { min(options.bytesMax ?? .max, diskBytesMax ?? .max) }
+  private var quota: Int { diskBytesMax ?? options.bytesMax ?? .max }
 
   /// The size of the largest segment that the quota allows.
   private var segmentAllowance: Int { max(remainingQuota, allocator.exemptBytes) }

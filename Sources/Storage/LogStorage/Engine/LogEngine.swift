@@ -65,7 +65,7 @@ package struct LogEngine: ~Copyable {
   var reserve: SpaceReserve
   var headroom = Headroom()
   var needsSpaceRelease = false
-  /// A limit on `diskBytes` that acts like a second quota.
+  /// A limit on `diskBytes` that replaces the quota.
   package var diskBytesMax: Int?
   var watermarkWriter: WatermarkWriter
 

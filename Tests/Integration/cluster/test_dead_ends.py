@@ -1,0 +1,156 @@
+"""A full node accepts writes again, whatever its data is and however it became full."""
+
+import contextlib
+import itertools
+import os
+import shutil
+import signal
+
+import pytest
+import redis
+
+from harness.process import TIMEOUT, raftlog
+
+pytestmark = pytest.mark.slow
+
+MIB = 1 << 20
+
+
+def fill(node, commands):
+    """Runs each result of `commands` as a transaction until the node is full. Returns the count."""
+    options = {"protocol": 2, "socket_timeout": TIMEOUT, "retry": None}
+    with contextlib.closing(redis.Redis(node.host, node.client_port, **options)) as client:
+        for count in range(5000):
+            transaction = client.pipeline()
+            for command in commands():
+                transaction.execute_command(*command)
+            try:
+                transaction.execute()
+            except redis.ResponseError as error:
+                assert "MISCONF" in str(error)
+                return count
+    pytest.fail("the node never rejected a write")
+
+
+def shared_event():
+    """Records that compress well, but only while they are in one batch."""
+    event = b"".join(os.urandom(32) + b'", "next field": "' for _ in range(800))
+    return [("XADD", f"inbox{i}", "*", "event", event) for i in range(14)]
+
+
+def delete_nothing(node, total_bytes):
+    for _ in range(total_bytes // 100_000):
+        assert node.call("DEL", os.urandom(100_000)) == 0
+
+
+def wait_for_space(node):
+    node.cluster.wait_until(lambda: node.try_call("SET", "key", "value"), "space")
+
+
+def live_bytes(node):
+    return int(node.status()["space_live"])
+
+
+@pytest.mark.parametrize("tool", [None, "restore", "recover-quorum"])
+def test_records_do_not_grow_when_they_are_rewritten(cluster, tool):
+    node = cluster.start("--log-max", 16 * MIB, size=1)[1]
+    count, live = fill(node, shared_event), live_bytes(node)
+    if tool:
+        node.stop()
+        shutil.move(node.log.path, "old")
+        if tool == "restore":
+            raftlog("backup", "--data", "old", "--to", "archive")
+            raftlog(tool, "--from", "archive", "--data", node.log, "--address", node.peer_address)
+        else:
+            raftlog(tool, "--data", "old", "--into", node.log)
+        node.start()
+        cluster.wait_until_ready()
+    delete_nothing(node, 8 * MIB)
+    assert node.metric("raftlog_relocated_records_total") >= 14 * count
+    assert node.call("XLEN", "inbox0") == count
+    cluster.wait_until(lambda: live_bytes(node) < live + 3 * MIB, "the end of the cleaning")
+    raftlog("scrub", "--at", node.client_address)
+
+
+def test_deleting_the_incompressible_records_frees_their_space(cluster):
+    node = cluster.start("--log-max", 18 * MIB, size=1)[1]
+    text = ("XADD", "text", "*", "v", bytes(500_000))
+    count = fill(node, lambda: [text, ("XADD", "images", "*", "v", os.urandom(25_000))])
+    assert node.call("DEL", "images") == 1
+    wait_for_space(node)
+    assert node.call("XLEN", "text") == count
+
+
+@pytest.mark.parametrize("record_bytes", [50_000, 3_900_000])
+def test_segments_and_records_from_a_larger_quota_can_be_moved(cluster, record_bytes):
+    node = cluster.start("--log-max", 1024 * MIB, size=1)[1]
+    for _ in range(16_000_000 // record_bytes):
+        node.call("XADD", "old", "*", "v", os.urandom(record_bytes))
+    node.stop()
+    cluster.arguments = ("--log-max", 32 * MIB)
+    node.start()
+    cluster.wait_until_ready()
+    delete_nothing(node, 24 * MIB)
+    wait_for_space(node)
+
+
+def test_full_node_is_restored_to_its_own_disk(network):
+    network.create(1, volume_bytes=40 * MIB)
+    node = network.start(size=1)[1]
+    # Only one of these records fits in a segment, which leaves half of its preallocation unused.
+    count = fill(node, lambda: [("XADD", "events", "*", "v", os.urandom(530_000))])
+    node.stop()
+    raftlog("backup", "--data", node.log, "--to", "archive")
+    shutil.rmtree(node.log.path)
+    raftlog("restore", "--from", "archive", "--data", node.log, "--address", node.peer_address)
+    node.start()
+    network.wait_until_ready()
+    assert node.call("XLEN", "events") == count
+
+
+def test_log_shrinks_to_a_lowered_quota(cluster):
+    node = cluster.start("--log-max", 40 * MIB, size=1)[1]
+    count = fill(node, lambda: [("XADD", key, "*", "v", os.urandom(50_000)) for key in "abcde"])
+    node.stop()
+    cluster.arguments = ("--log-max", 22 * MIB)
+    node.start()
+    cluster.wait_until_ready()
+    assert node.call("DEL", *"abcd") == 4
+    wait_for_space(node)
+    assert node.call("XLEN", "e") == count
+    node.stop()
+    assert sum(file.stat().st_size for file in node.log.segments()) < 22 * MIB
+
+
+def test_flushall_frees_a_disk_that_stored_replies_have_filled(network):
+    network.create(1, volume_bytes=32 * MIB)
+    node = network.start(size=1)[1]
+    with pytest.raises(redis.ResponseError, match="MISCONF"):
+        for _ in range(60):
+            node.call("SET", "key", os.urandom(150_000).hex())
+            node.call("RAFT", "SESSION", node.call("RAFT", "SESSION"), 1, "GETDEL", "key")
+    node.call("FLUSHALL")
+    network.wait_until(lambda: live_bytes(node) < 6 * MIB, "a snapshot without the replies")
+
+
+def test_cluster_without_inodes_says_so_and_serves_reads(network):
+    network.create(volume_bytes=32 * MIB, inodes=200)
+    network.start()
+    network.retry_on_election(lambda: network[1].call("SET", "old", "value"))
+    for node in network:
+        node.process.send_signal(signal.SIGSTOP)
+    for node in network:
+        (node.volume / "files").mkdir()
+        with contextlib.suppress(OSError):
+            for i in itertools.count():
+                (node.volume / "files" / str(i)).touch()
+    for node in network:
+        node.process.send_signal(signal.SIGCONT)
+    for node in network:
+        network.wait_until(lambda: "no free inodes" in node.stderr, "the error")
+    network.wait_until_ready()
+    network.retry_on_election(lambda: fill(network[1], shared_event))
+    assert network.wait_until(lambda: network[2].try_call("GET", "old"), "a read") == "value"
+    for node in network:
+        shutil.rmtree(node.volume / "files")
+    wait_for_space(network[1])
