@@ -44,11 +44,13 @@ package struct SpaceBudget: Sendable {
     }
     /// What the cleaner would write for this segment.
     fileprivate var movedBytes: Int { min(liveBytes, recordBytes) }
+    /// The same if the live records were compressible only together with the garbage.
+    fileprivate var movedBytesMax: Int { min(packedBytes - tailBytes, recordBytes) }
 
     /// Returns the space that the cleaner needs in order to free this segment. Its entries take up to
     /// a step, however little the segment holds.
     fileprivate func cleaningBytes(step: Int) -> Int {
-      recordBytes > 0 ? max(movedBytes + overhangBytes, extentBytes, step) + step / 4 : 0
+      recordBytes > 0 ? max(movedBytesMax + overhangBytes, extentBytes, step) + step / 4 : 0
     }
   }
 
@@ -180,8 +182,8 @@ package struct SpaceBudget: Sendable {
       guard segment.cleaningBytes(step: step) <= room else { break }
       gain += segment.packedBytes - segment.liveBytes
       // Moving an oversized segment also returns the space that is kept for that.
-      let isOversized = segment.movedBytes > 2 * max(step, segment.extentBytes)
-      doubtful += isOversized ? segment.movedBytes : segment.doubtfulBytes
+      let isOversized = segment.movedBytesMax > 2 * max(step, segment.extentBytes)
+      doubtful += isOversized ? segment.movedBytesMax : segment.doubtfulBytes
     }
     // Cleaning always leaves a first segment that is partly moved, and doubt about the last.
     let remainder = min(retained.first.map { $0.bytes + $0.extentBytes } ?? 0, step)

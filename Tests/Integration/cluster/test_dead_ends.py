@@ -147,7 +147,7 @@ def test_cluster_without_inodes_says_so_and_serves_reads(network):
     for node in network:
         node.process.send_signal(signal.SIGCONT)
     for node in network:
-        network.wait_until(lambda: "no free inodes" in node.stderr, "the error")
+        network.wait_until(lambda node=node: "no free inodes" in node.stderr, "the error")
     network.wait_until_ready()
     network.retry_on_election(lambda: fill(network[1], shared_event))
     assert network.wait_until(lambda: network[2].try_call("GET", "old"), "a read") == "value"

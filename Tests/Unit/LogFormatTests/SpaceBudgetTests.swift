@@ -133,9 +133,9 @@ import Testing
     #expect(report.admission(of: .growth, bytes: 100) == (isFull ? .full : .wait))
   }
 
-  @Test func oversizedSegmentRaisesTheFloor() {
+  @Test(arguments: [1, 8]) func oversizedSegmentRaisesTheFloor(copies: Int) {
     var large = SpaceBudget.Segment(.retained, bytes: 12 * Self.step)
-    (large.entryBytes, large.recordBytes) = (large.bytes, large.bytes)
+    (large.entryBytes, large.recordBytes) = (copies * large.bytes, large.bytes)
     let report = budget(live: log(live: 0, garbage: 38)) { $0.segments.insert(large, at: 1) }.report
     #expect(report.needsCleaning && !report.isFull)
     #expect(report.admission(of: .deletion, bytes: Self.step / 2) == .wait)
