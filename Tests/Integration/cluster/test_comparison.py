@@ -77,8 +77,12 @@ def test_scrub_fails_if_a_listed_node_was_not_compared(cluster):
     assert f"{removed.client_address} was not compared" in report
 
 
-def test_scrub_fails_for_unrelated_nodes_with_the_same_id(cluster):
-    cluster.nodes = cluster.create_nodes(2)
+def test_scrub_fails_for_a_copy_of_a_member(cluster):
+    original, copy = cluster.nodes = cluster.create_nodes(2)
+    original.start(peers=[original])
+    cluster.wait_until(original.is_ready, "the first start")
+    original.stop()
+    original.log.copy(copy.log.path)
     for node in cluster:
         node.id = 1
         node.start(peers=[node])

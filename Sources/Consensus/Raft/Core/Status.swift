@@ -89,6 +89,8 @@ public struct Status: Hashable, Sendable {
   /// empty again after a comparison in which all members agree, and after this node restarts.
   /// `RaftCore` leaves this empty for its runtime to fill in.
   public var differingReplicas: [NodeID] = []
+  /// The random IDs of the latest comparisons for which this process has computed a digest.
+  package var comparisonIDs: [UInt64] = []
   /// The version of the state machine that is active on this node. `RaftCore` leaves this at 1.
   public var activeVersion = 1
   /// The highest version that each node last reported to support, for the same nodes as

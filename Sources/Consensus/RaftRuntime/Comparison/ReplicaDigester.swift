@@ -34,6 +34,8 @@ final class ReplicaDigester: @unchecked Sendable {
   /// How long a job waits for an entry that is being repaired.
   private static let readTimeout = Duration.seconds(10)
 
+  /// See `Status.comparisonIDs`.
+  private(set) var completedIDs: [UInt64] = []
   private var jobs: [NodeID: Job] = [:]
   /// The number of values that all jobs have hashed. They share a lane, so the progress of one is
   /// also that of those that wait behind it. Thread-safe.
@@ -120,6 +122,7 @@ final class ReplicaDigester: @unchecked Sendable {
 
   private func hashNextPage(with hasher: StateHasher, for job: Job) {
     guard let unread = job.unread, let last = unread.last else {
+      completedIDs = completedIDs.suffix(15) + [job.id]
       return finish(job, .digest(hasher.value, basis: job.basis))
     }
     let reply = Reply<CommittedPage> { [self] result in

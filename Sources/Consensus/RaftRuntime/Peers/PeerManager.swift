@@ -131,6 +131,7 @@ final class PeerManager: @unchecked Sendable {
     }
     status.clientAddresses[status.id] = clientAddress
     status.differingReplicas = member.comparisons.verdict.differing
+    status.comparisonIDs = member.digester.completedIDs
     status.supportedVersions[status.id] = applier.supportedVersion
     status.activeVersion = applier.activeVersion
     return status

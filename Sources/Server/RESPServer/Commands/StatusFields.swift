@@ -45,7 +45,6 @@ package struct StatusFields: Sendable {
       }
       if let client = status.clientAddresses[member.id] { fields.append("client=\(client)") }
       if let version = status.supportedVersions[member.id] { fields.append("version=\(version)") }
-      fields.append("incarnation=\(member.incarnation)")
       add("member\(member.id)", fields.joined(separator: ","))
     }
   }
@@ -68,6 +67,9 @@ package struct StatusFields: Sendable {
     add("unrepaired", storage.unrepairedFileCount)
     if !status.differingReplicas.isEmpty {
       add("differing", status.differingReplicas.map(String.init).joined(separator: ","))
+    }
+    if !status.comparisonIDs.isEmpty {
+      add("comparisons", status.comparisonIDs.map { String($0, radix: 16) }.joined(separator: ","))
     }
     for (i, file) in storage.damagedFiles.enumerated() {
       add(

@@ -49,22 +49,23 @@ struct Scrub: RaftlogCommand {
   }
 
   private func compareReplicas(with client: AdminClient) throws -> ExitStatus {
+    func comparisonIDs() -> [Set<Substring>] {
+      blocking { await client.fetchStatuses() }.map {
+        Set($0["comparisons"]?.split(separator: ",") ?? [])
+      }
+    }
+    let earlier = comparisonIDs()[0]
     let reply = try send("VERIFY", to: client.nodes[0], with: client)
     if case .simple(let summary) = reply {
       try StandardOutput.line(summary)
-      let reports = blocking { await client.fetchStatuses() }
-      for report in reports[1..<client.nodes.count] {
-        let member = "member\(report["id"] ?? "")"
-        let incarnations = [reports[0], report].map {
-          $0[member]?.split(separator: ",").first { $0.hasPrefix("incarnation=") }
-        }
-        guard incarnations[0] == nil || incarnations[0] != incarnations[1] else { continue }
+      // Nothing on disk can tell a member from a copy of its directory.
+      let ids = comparisonIDs().map { $0.subtracting(earlier) }
+      let missed = zip(client.nodes, ids).dropFirst().filter { $1.isDisjoint(with: ids[0]) }
+      for (node, _) in missed {
         try StandardOutput.line(
-          "\(report.address) was not compared: it is not known as a member of the first node's cluster"
-        )
-        return .ioError
+          "\(node.address) was not compared; check that it is a member of the first node's cluster")
       }
-      return .clean
+      return missed.isEmpty ? .clean : .ioError
     }
     let message = reply.errorMessage ?? AdminClient.unexpectedReply
     try StandardOutput.line("the comparison of the replicas failed: \(message)")
