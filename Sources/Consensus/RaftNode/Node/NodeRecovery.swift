@@ -196,7 +196,7 @@ package struct NodeRecovery: Sendable {
       return
     }
     var problems = findings.filter { $0.verdict.severity >= .corrupt }.prefix(3).map(\.description)
-    if let range = unreadable.ranges.first,
+    if let range = unreadable.subtracting(rebuildable).ranges.first,
       let segment = log.sources.last(where: { $0.firstIndex <= range.lowerBound })
     {
       problems.append(
