@@ -44,6 +44,21 @@ import Testing
     #expect(try cluster.leader() == leader)
   }
 
+  @Test(arguments: [month, -month]) func soleVoterFollowsItsClockAtOnce(error: Int) async throws {
+    let cluster = try TestCluster(nodes: 1) {
+      ReplicatedLog(codec: .json(Int.self), configuration: $0)
+    }
+    cluster.advance(by: .milliseconds(2500))
+    let log = cluster[1]
+    try await cluster.run { _ = try await log.append(0) }
+    cluster.host(of: 1).setWallClockError(milliseconds: error)
+    let entry = try await cluster.run {
+      try await log.entries(from: .index(log.append(1))).first { _ in true }
+    }
+    let expected = SimulatedHost.wallClockStart + 2500 + error
+    #expect(abs(Int(try #require(entry).time.milliseconds) - expected) < 100)
+  }
+
   @Test func timeFollowsAMajorityThatIsCorrected() async throws {
     setClocks(of: [1, 2], aheadBy: Self.month)
     #expect(try await errorOfNextEntry() == Self.month / 1000)

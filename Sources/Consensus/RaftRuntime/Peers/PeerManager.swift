@@ -24,6 +24,8 @@ final class PeerManager: @unchecked Sendable {
   private var addresses: AddressBook
   private var registry = PeerRegistry()
   private var clocks = MemberClocks()
+  /// Whether this node is the only voter, so that its clock alone sets the time.
+  private(set) var isAlone = false
   /// `time` minus the monotonic time, in milliseconds.
   private let timeOffset = Atomic<Int64>(0)
   /// Whether a peer has reported this node's removal since a leader last contacted this node.
@@ -110,12 +112,21 @@ final class PeerManager: @unchecked Sendable {
     return clocks.skews(from: localID)
   }
 
+  /// Follows a step of a sole voter's clock at once. Call this before a proposal.
+  func followClockStep(of member: OpenMember) {
+    let (clock, time) = (LogTime(milliseconds: host.wallClockMilliseconds), time)
+    if clock > time + .milliseconds(100) || time > clock + .seconds(1) {
+      updateClockBounds(of: member)
+    }
+  }
+
   private func updateClockBounds(of member: OpenMember) {
     let start = host.now.totalMilliseconds
     let time = LogTime(milliseconds: host.wallClockMilliseconds)
     clocks.record(time, of: localID, since: start, at: host.now)
     let quorum = member.node.status.configuration.configuration.quorum
     let bounds = clocks.bounds(of: quorum)
+    isAlone = quorum.voteResult { $0 == localID } == .won
     // A node that is not a voter may be replaying a configuration in which one wrong clock decides.
     member.clock.bounds = member.node.isVoter ? bounds : ClockBounds()
     timeOffset.store(max(member.node.clock.offset, bounds.lower ?? .min), ordering: .relaxed)
