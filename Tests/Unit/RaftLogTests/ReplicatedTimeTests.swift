@@ -21,8 +21,8 @@ import Testing
   }
 
   /// Appends an entry after a few seconds, and returns the error of its time in whole seconds.
-  private func errorOfNextEntry() async throws -> Int {
-    cluster.advance(by: .seconds(3))
+  private func errorOfNextEntry(after delay: Duration = .seconds(3)) async throws -> Int {
+    cluster.advance(by: delay)
     let log = cluster[try cluster.leader()]
     let entry = try await cluster.run {
       let index = try await log.append(0)
@@ -67,6 +67,58 @@ import Testing
     #expect(try await errorOfNextEntry() == Self.month / 1000)
     setClocks(of: [1], aheadBy: 0)
     #expect(try await errorOfNextEntry() == 0)
+  }
+
+  /// The follower receives entries that are a minute old, and then leads a quorum with a slow clock.
+  @Test(arguments: 0..<10) func catchingUpDoesNotRewindTheTime(phase: Int) async throws {
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    setClocks(of: [leader], aheadBy: -Self.month)
+    cluster.isolate(follower)
+    #expect(try await errorOfNextEntry() == 0)
+    cluster.advance(by: .seconds(60) + .milliseconds(100 * phase))
+    cluster.heal()
+    try await cluster.run { _ = try await cluster[follower].bounds }
+    cluster.kill(6 - leader - follower)
+    cluster.host(of: leader).resetConnections(to: cluster.host(of: follower))
+    try await cluster.run {
+      try await cluster.sleep(for: .milliseconds(100))
+      try await cluster[leader].transferLeadership(to: follower)
+    }
+    #expect(try await errorOfNextEntry(after: .zero) == 0)
+  }
+
+  @Test func followerDiscardsTheClocksThatItReadBeforeACorrection() async throws {
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    let third = 6 - leader - follower
+    setClocks(of: [follower, third], aheadBy: Self.month)
+    #expect(try await errorOfNextEntry() == Self.month / 1000)
+    let end = UInt64((cluster.now + .seconds(10)) / .nanoseconds(1))
+    cluster.host(of: third).stallLink(to: follower, until: end)
+    cluster.host(of: follower).stallLink(to: third, until: end)
+    setClocks(of: [third], aheadBy: 0)
+    #expect(try await errorOfNextEntry(after: .seconds(2)) == 0)
+    try await cluster.run { try await cluster[leader].transferLeadership(to: follower) }
+    #expect(try await errorOfNextEntry(after: .zero) == 0)
+  }
+
+  @Test(arguments: [month, -month]) func learnerFollowsTheClockOfASoleVoter(error: Int) async throws
+  {
+    let cluster = try TestCluster(nodes: 1) {
+      ReplicatedLog(codec: .json(Int.self), configuration: $0)
+    }
+    try cluster.join(2)
+    try await cluster.run {
+      try await cluster[1].addLearner(2, at: cluster.address(of: 2))
+      try await cluster[2].append(0)
+      cluster.host(of: 1).setWallClockError(milliseconds: error)
+      let log = cluster[2]
+      let entry = try await log.entries(from: .index(log.append(1))).first { _ in true }
+      let expected = SimulatedHost.wallClockStart + error
+      #expect(abs(Int(try #require(entry).time.milliseconds) - expected) < 60_000)
+      cluster.host(of: 1).setWallClockError(milliseconds: 0)
+      try await cluster.sleep(for: .milliseconds(200))
+      #expect(abs(Int(log.runtime.time.milliseconds) - SimulatedHost.wallClockStart) < 60_000)
+    }
   }
 
   @Test func slowLinksDoNotMakeClocksAppearBehind() async throws {

@@ -18,28 +18,49 @@ package struct ClockBounds: Hashable, Sendable {
 
 /// Supplies the times of new entries. Raft itself never uses them.
 ///
-/// The time advances from the last entry by the monotonic clock, or to the time that a quorum of the
-/// voters' clocks has reached, if that is later. It steps back only if a quorum is more than a second
-/// behind it. A minority of wrong clocks therefore cannot move it in either direction.
+/// The time advances from the last leader's by the monotonic clock, or to the time that a quorum of
+/// the voters' clocks has reached, if that is later. It steps back only if a quorum is more than a
+/// second behind it. A minority of wrong clocks therefore cannot move it in either direction.
 package struct LogClock: Sendable {
   /// The log's time minus the monotonic time, in milliseconds.
   package private(set) var offset: Int64
   package var bounds = ClockBounds() { didSet { applyBounds() } }
+  /// When a leader's time last stepped back. Clocks that were read earlier have been corrected since.
+  package private(set) var lastCorrection = Duration.zero
+  private var leaderTime = LogTime.epoch
 
   /// Creates a clock that continues from the last time in the log.
   package init(continuing time: LogTime, at now: Duration) {
     offset = Int64(time.milliseconds) - now.totalMilliseconds
   }
 
-  /// Continues from a time that another node has assigned, which is now the last in the log.
-  package mutating func observe(_ time: LogTime, at now: Duration) {
+  /// Continues from the time in a leader's message. Its entries can be much older than that.
+  mutating func follow(leader time: LogTime, at now: Duration) {
+    if time < leaderTime {
+      // Messages on different connections can overtake each other.
+      guard time + .seconds(1) < leaderTime else { return }
+      (bounds, lastCorrection) = (ClockBounds(), now)
+    }
+    leaderTime = time
     offset = Int64(time.milliseconds) - now.totalMilliseconds
+    applyBounds()
+  }
+
+  /// Continues from a time that the log is known to have reached, if that is later.
+  mutating func advance(to time: LogTime, at now: Duration) {
+    offset = max(offset, Int64(time.milliseconds) - now.totalMilliseconds)
     applyBounds()
   }
 
   /// Catches up with a peer whose clock has kept running while this node was down.
   package mutating func catchUp(to time: LogTime, at now: Duration) {
-    if time > self.time(at: now) + .seconds(1) { observe(time, at: now) }
+    if time > self.time(at: now) + .seconds(1) { advance(to: time, at: now) }
+  }
+
+  /// Returns the time for a message that this node sends as the leader.
+  mutating func lead(at now: Duration) -> LogTime {
+    leaderTime = time(at: now)
+    return leaderTime
   }
 
   package func time(at now: Duration) -> LogTime {

@@ -128,7 +128,7 @@ extension Node {
     state.applied = max(applied, info.position.index)
     retention.didRestore(from: info)
     step(.snapshotInstalled(uid))
-    if core.lastPosition.index <= info.position.index { clock.observe(info.time, at: now) }
+    if core.lastPosition.index <= info.position.index { clock.advance(to: info.time, at: now) }
     state.removeObsoleteSnapshots()
   }
 

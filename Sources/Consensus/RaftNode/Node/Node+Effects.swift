@@ -97,7 +97,7 @@ extension Node {
       preconditionFailure("the current event does not carry the segment to adopt")
     }
     didAppend(batchBytes: segment.info.bytes)
-    clock.observe(segment.lastTime, at: now)
+    clock.advance(to: segment.lastTime, at: now)
     let ticket = receiver.adopt(segment, append, isWaitingForSpace: isWaitingForSpace, &state)
     if ticket != nil || isWaitingForSpace {
       writes.begin(write, ticket, last: append.entries.lastPosition.index)
@@ -135,7 +135,6 @@ extension Node {
     case (.configuration(let configuration), _):
       return [encoded(PayloadBatch([configuration.encoded], kind: .configuration), slice)]
     case (.received, .packet(let packet)):
-      if let last = packet.batches.last { clock.observe(last.header.lastTime, at: now) }
       return state.haltingOnCorruption { () throws(FormatError) in
         var accepted: [StoredBatch] = []
         for batch in packet.batches where batch.header.indices.overlaps(slice.indices) {
@@ -168,7 +167,7 @@ extension Node {
     case .append(let request):
       guard let batches = request.entries.map({ batchesToSend($0.indices, with: attachment) }) ?? []
       else { return }
-      effect = .send(Packet(envelope, batches: batches))
+      effect = .send(Packet(envelope, batches: batches, time: clock.lead(at: now)))
     case .propose:
       guard case .entries(let entries) = attachment else {
         preconditionFailure("the current event does not carry the proposal to forward")

@@ -361,6 +361,10 @@ package struct Node: ~Copyable {
     case .repair(let request): repairer.serve(request, from: peer, &state)
     case .repairReply(let reply):
       perform(repairer.receive(reply, packet, from: incarnation, &state))
+    case .append:
+      step(.received(packet.envelope), with: .packet(packet))
+      guard packet.envelope.term == term, core.leaderHint == peer else { return }
+      clock.follow(leader: packet.time, at: now)
     default:
       step(.received(packet.envelope), with: .packet(packet))
       if case .chunkReply(let reply) = packet.envelope.message { repairer.receive(reply, state) }

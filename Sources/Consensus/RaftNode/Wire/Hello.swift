@@ -44,7 +44,7 @@ package struct Hello: Hashable, Sendable {
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
   /// The protocol versions that this build supports.
-  package static let supportedVersions: ClosedRange<UInt16> = 6...6
+  package static let supportedVersions: ClosedRange<UInt16> = 7...7
 
   package var versions: ClosedRange<UInt16>
   package var identity: PeerIdentity

@@ -26,6 +26,7 @@ extension Packet {
     var writer = ByteWriter(capacity: Self.headerBytes + 256)
     writer.fill(0, count: Self.headerBytes)
     let kind = writer.message(envelope.message, chunk)
+    if kind == .append { writer.u64(time.milliseconds) }
     let fields = writer.count - Self.headerBytes
     precondition(fields <= Self.fieldBytesMax, "message fields are too large: \(fields) bytes")
     writer.replace(at: 4, with: Self.version)

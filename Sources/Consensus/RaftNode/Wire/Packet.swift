@@ -12,7 +12,7 @@ package import Raft
 ///
 ///     offset size
 ///          0    4  CRC32C of bytes 4 ..< 40 + n
-///          4    1  version: 6
+///          4    1  version: 7
 ///          5    1  kind (see below)
 ///          6    2  reserved, zero
 ///          8    8  sender ID
@@ -32,7 +32,7 @@ package import Raft
 ///                        first contact index, acknowledged position?,
 ///                        read round, last index or 0,
 ///                        u32 election timeout in milliseconds, u8 is timed,
-///                        if timed: leader's time
+///                        if timed: leader's time; time of the log in milliseconds
 ///      6 append reply    u8 result, result fields, epoch, read round,
 ///                        u8 has space report, if so: space report, u8 is timed,
 ///                        if timed: leader's time, vote lease, write latency,
@@ -62,7 +62,7 @@ package import Raft
 ///               configuration, UID, file size, time
 ///     segment   UID, position before the first entry, last position, file size, u32 digest
 package struct Packet: Sendable {
-  static let version: UInt8 = 6
+  static let version: UInt8 = 7
   static let headerBytes = 40
   /// The size limit for the fields of a message. The largest field is a configuration.
   static let fieldBytesMax = 2 << 20
@@ -73,9 +73,10 @@ package struct Packet: Sendable {
     let envelope: Envelope
     let batches: [Batch]
     let chunk: Bytes
+    let time: LogTime
 
-    init(_ envelope: Envelope, _ batches: [Batch], _ chunk: Bytes) {
-      (self.envelope, self.batches, self.chunk) = (envelope, batches, chunk)
+    init(_ envelope: Envelope, _ batches: [Batch], _ chunk: Bytes, _ time: LogTime) {
+      (self.envelope, self.batches, self.chunk, self.time) = (envelope, batches, chunk, time)
     }
   }
 
@@ -89,9 +90,13 @@ package struct Packet: Sendable {
   package var batches: [Batch] { contents.batches }
   /// The file data of a chunk message. It is empty for other messages.
   package var chunk: Bytes { contents.chunk }
+  /// The time of the leader's `LogClock` when it sent an AppendEntries request.
+  package var time: LogTime { contents.time }
 
-  package init(_ envelope: Envelope, batches: [Batch] = [], chunk: Bytes = Bytes()) {
-    contents = Contents(envelope, batches, chunk)
+  package init(
+    _ envelope: Envelope, batches: [Batch] = [], chunk: Bytes = Bytes(), time: LogTime = .epoch
+  ) {
+    contents = Contents(envelope, batches, chunk, time)
   }
 }
 

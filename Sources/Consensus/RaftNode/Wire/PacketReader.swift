@@ -35,6 +35,11 @@ struct PacketReader: ~Escapable {
   }
 
   @_lifetime(self: copy self)
+  mutating func logTime() throws(FormatError) -> LogTime {
+    LogTime(milliseconds: try reader.counter())
+  }
+
+  @_lifetime(self: copy self)
   private mutating func position() throws(FormatError) -> LogPosition {
     LogPosition(term: try reader.counter(), index: try reader.counter())
   }
@@ -145,7 +150,7 @@ struct PacketReader: ~Escapable {
       position: position,
       configuration: ConfigurationEntry(index: index, configuration: configuration),
       uid: try reader.uid(), bytes: try size(), boundary: boundary,
-      time: LogTime(milliseconds: try reader.counter()))
+      time: try logTime())
   }
 
   @_lifetime(self: copy self)

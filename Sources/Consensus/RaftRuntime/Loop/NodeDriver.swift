@@ -254,7 +254,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   func step(_ event: consuming NodeEvent) {
     guard case .member(let member) = stage else { return }
     precondition(host.isOnLoop, "a node must be stepped on its event loop")
-    if peers.isAlone, case .propose = event { peers.followClockStep(of: member) }
+    if peers.isAlone { peers.followClockStep(of: member) }
     guard !member.isStepping else { return member.postpone(event) }
     member.isStepping = true
     var next: [NodeEffect]? = member.step(event, at: host.now)

@@ -9,7 +9,8 @@ import RaftNode
 struct MemberClocks {
   private struct Reading {
     let offsets: ClosedRange<Int64>
-    let time: Duration
+    /// The monotonic millisecond of the request, and the time of the reply.
+    let start: Int64, time: Duration
   }
 
   /// A clock is unknown once its reading is this old.
@@ -31,13 +32,16 @@ struct MemberClocks {
     if let known = readings[node]?.offsets, known.overlaps(offsets) {
       offsets = offsets.clamped(to: known)
     }
-    return readings.updateValue(Reading(offsets: offsets, time: now), forKey: node) == nil
+    let reading = Reading(offsets: offsets, start: start, time: now)
+    return readings.updateValue(reading, forKey: node) == nil
   }
 
   mutating func forget(_ node: NodeID) { readings[node] = nil }
 
-  /// Returns the bounds on which `quorum` agrees. An unknown clock counts toward neither.
-  func bounds(of quorum: Quorum) -> ClockBounds {
+  /// Returns the bounds on which `quorum` agrees. A clock that has not been read since `time` counts
+  /// toward neither.
+  func bounds(of quorum: Quorum, since time: Duration) -> ClockBounds {
+    let readings = readings.filter { $0.value.start >= time.totalMilliseconds }
     // Map the offsets to indices in the same order, and reserve 0 for an unknown clock.
     func agreed(_ offset: (ClosedRange<Int64>) -> Int64) -> Int64? {
       let index = quorum.agreedIndex { node in

@@ -56,7 +56,7 @@ final class PeerManager: @unchecked Sendable {
   private var member: OpenMember? { context?.stage.member }
   var localID: NodeID { identity.id }
 
-  /// The time that the log has reached by the last readings of the voters' clocks.
+  /// The time that the log has reached, as far as this node knows.
   var time: LogTime {
     let milliseconds = host.now.totalMilliseconds + timeOffset.load(ordering: .relaxed)
     return LogTime(milliseconds: UInt64(clamping: milliseconds))
@@ -112,7 +112,7 @@ final class PeerManager: @unchecked Sendable {
     return clocks.skews(from: localID)
   }
 
-  /// Follows a step of a sole voter's clock at once. Call this before a proposal.
+  /// Follows a step of a sole voter's clock at once. Call this before each step.
   func followClockStep(of member: OpenMember) {
     let (clock, time) = (LogTime(milliseconds: host.wallClockMilliseconds), time)
     if clock > time + .milliseconds(100) || time > clock + .seconds(1) {
@@ -125,11 +125,11 @@ final class PeerManager: @unchecked Sendable {
     let time = LogTime(milliseconds: host.wallClockMilliseconds)
     clocks.record(time, of: localID, since: start, at: host.now)
     let quorum = member.node.status.configuration.configuration.quorum
-    let bounds = clocks.bounds(of: quorum)
+    let bounds = clocks.bounds(of: quorum, since: member.clock.lastCorrection)
     isAlone = quorum.voteResult { $0 == localID } == .won
     // A node that is not a voter may be replaying a configuration in which one wrong clock decides.
     member.clock.bounds = member.node.isVoter ? bounds : ClockBounds()
-    timeOffset.store(max(member.node.clock.offset, bounds.lower ?? .min), ordering: .relaxed)
+    timeOffset.store(member.node.clock.offset, ordering: .relaxed)
   }
 
   /// Returns the node's status, with the addresses and versions that the handshakes supplied.
@@ -259,8 +259,10 @@ extension PeerManager: PeerDelegate {
       let isFirstReply = clocks.record(
         hello.clock, of: address.id, since: hello.requestTime, at: host.now)
       if let member, member.node.incarnation(of: address.id) != nil {
-        // A peer with an older log may have missed the correction of a wrong time.
-        if hello.lastEntry >= member.node.lastPosition {
+        // A peer with an older log, or an old reply, may have missed the correction of a wrong time.
+        if hello.lastEntry >= member.node.lastPosition,
+          hello.requestTime >= member.clock.lastCorrection.totalMilliseconds
+        {
           // One of the two wall clocks must confirm the time. The other may be slow.
           let clock = max(hello.clock, LogTime(milliseconds: host.wallClockMilliseconds))
           member.clock.catchUp(to: min(hello.logTime, clock), at: host.now)
@@ -326,6 +328,7 @@ extension PeerManager: PeerDelegate {
     context.step(.received(packet, from: incarnation))
     if let violation { throw violation }
     if packet.envelope.to == identity.id, let member = context.stage.member {
+      timeOffset.store(member.node.clock.offset, ordering: .relaxed)
       // Record the peer's term. Later handshakes report it back to the peer, which halts if its
       // stored term is lower. Cap the value at this node's term, so that a higher term that this
       // node did not adopt cannot halt the peer.
