@@ -73,6 +73,11 @@ package struct Keyspace: Sendable {
   /// This node's estimate of the current time, from which reads compute TTLs and idle times if it is
   /// after `clock`. Set it only on a copy, because it must not influence a write.
   package var localTime: UInt64 = 0
+  /// The time that the next transaction would have. It can step back while nothing is written.
+  var readTime: Int64 {
+    let local = Int64(clamping: localTime)
+    return local > 0 && clock - local > LogTime.stepBackMin ? local : max(clock, local)
+  }
   /// Shared by all copies of the keyspace.
   package let lookups: LookupCounts
   /// The number of keys that this node has removed because they expired.

@@ -42,6 +42,14 @@ import Testing
     }
   }
 
+  @Test mutating func readsFollowAStepBackBeforeTheNextWrite() {
+    shell.time = 9000
+    _ = shell.run("SET a 1 PX 1000")
+    var copy = shell.keyspace
+    copy.localTime = 2000
+    #expect(copy.replies(to: [.command(Shell.arguments("PTTL a"))]) == [.integer(8000)])
+  }
+
   /// One entry removes a bounded number of keys. The others must stay expired whatever follows.
   @Test(arguments: [100_000, 99_500, 1000] as [UInt64])
   mutating func expiredKeysDoNotReturnWhenTheClockStepsBackward(time: UInt64) throws {

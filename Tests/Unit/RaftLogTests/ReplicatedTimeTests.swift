@@ -87,6 +87,20 @@ import Testing
     #expect(try await errorOfNextEntry(after: .zero) == 0)
   }
 
+  @Test func lateHeartbeatDoesNotRewindTheTime() async throws {
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    let third = 6 - leader - follower
+    setClocks(of: [third], aheadBy: -Self.month)
+    #expect(try await errorOfNextEntry() == 0)
+    let end = UInt64((cluster.now + .seconds(12)) / .nanoseconds(1))
+    for node in cluster.nodes {
+      for peer in cluster.nodes { cluster.host(of: node).stallLink(to: peer, until: end) }
+    }
+    cluster.advance(by: .seconds(12) + .milliseconds(1))
+    cluster.kill(leader)
+    #expect(try await errorOfNextEntry() == 0)
+  }
+
   @Test func followerDiscardsTheClocksThatItReadBeforeACorrection() async throws {
     let (leader, follower) = (try cluster.leader(), try cluster.follower())
     let third = 6 - leader - follower
@@ -117,7 +131,8 @@ import Testing
       #expect(abs(Int(try #require(entry).time.milliseconds) - expected) < 60_000)
       cluster.host(of: 1).setWallClockError(milliseconds: 0)
       try await cluster.sleep(for: .milliseconds(200))
-      #expect(abs(Int(log.runtime.time.milliseconds) - SimulatedHost.wallClockStart) < 60_000)
+      #expect(
+        abs(Int(log.preparedRuntime.time.milliseconds) - SimulatedHost.wallClockStart) < 60_000)
     }
   }
 

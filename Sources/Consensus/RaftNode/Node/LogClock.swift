@@ -27,40 +27,50 @@ package struct LogClock: Sendable {
   package var bounds = ClockBounds() { didSet { applyBounds() } }
   /// When a leader's time last stepped back. Clocks that were read earlier have been corrected since.
   package private(set) var lastCorrection = Duration.zero
-  private var leaderTime = LogTime.epoch
+  /// The latest time that the log or a leader has shown since then.
+  private var reportedTime: LogTime
 
   /// Creates a clock that continues from the last time in the log.
   package init(continuing time: LogTime, at now: Duration) {
     offset = Int64(time.milliseconds) - now.totalMilliseconds
+    reportedTime = time
   }
 
-  /// Continues from the time in a leader's message. Its entries can be much older than that.
+  /// Follows the time in a leader's message. The message may be late, so only a step back from
+  /// earlier messages moves this clock back.
   mutating func follow(leader time: LogTime, at now: Duration) {
-    if time < leaderTime {
-      // Messages on different connections can overtake each other.
-      guard time + .seconds(1) < leaderTime else { return }
-      (bounds, lastCorrection) = (ClockBounds(), now)
+    if time < reportedTime, time + .seconds(1) < reportedTime {
+      self = LogClock(continuing: time, at: now)
+      lastCorrection = now
     }
-    leaderTime = time
+    advance(to: time, at: now)
+  }
+
+  /// Steps back to a time that the leader's clock is known not to have passed.
+  package mutating func limit(to time: LogTime, at now: Duration) {
+    guard self.time(at: now) > time + .seconds(1) else { return }
     offset = Int64(time.milliseconds) - now.totalMilliseconds
     applyBounds()
   }
 
   /// Continues from a time that the log is known to have reached, if that is later.
   mutating func advance(to time: LogTime, at now: Duration) {
+    reportedTime = max(reportedTime, time)
     offset = max(offset, Int64(time.milliseconds) - now.totalMilliseconds)
     applyBounds()
   }
 
   /// Catches up with a peer whose clock has kept running while this node was down.
   package mutating func catchUp(to time: LogTime, at now: Duration) {
-    if time > self.time(at: now) + .seconds(1) { advance(to: time, at: now) }
+    guard time > self.time(at: now) + .seconds(1) else { return }
+    offset = Int64(time.milliseconds) - now.totalMilliseconds
+    applyBounds()
   }
 
   /// Returns the time for a message that this node sends as the leader.
   mutating func lead(at now: Duration) -> LogTime {
-    leaderTime = time(at: now)
-    return leaderTime
+    reportedTime = time(at: now)
+    return reportedTime
   }
 
   package func time(at now: Duration) -> LogTime {

@@ -123,7 +123,7 @@ extension Keyspace {
   private func evaluate(_ command: ReadCommand, _ budget: inout ReadBudget) throws(CommandError)
     -> Reply
   {
-    let now = max(clock, Int64(clamping: localTime))
+    let now = readTime
     return switch command {
     case .get(let key): try lookups.record(string(key)).map(Reply.bulk) ?? .null
     case .length(let key): .count(try lookups.record(string(key))?.count ?? 0)

@@ -60,7 +60,7 @@ extension Keyspace {
     let visited = candidates.prefix(budget.elementsMax(perStep: 1)).lazy
     let selected = visited.prefix { $0.key <= filter.last }.filter { _, delivery in
       examined += 1
-      return filter.idleMin == 0 || now - delivery.time >= filter.idleMin
+      return filter.idleMin == 0 || (now - delivery.time).magnitude >= filter.idleMin
     }.prefix(filter.count)
     let reply = try array(selected, &budget) { element, _ in
       let (id, delivery) = element

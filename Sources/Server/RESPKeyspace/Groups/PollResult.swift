@@ -30,7 +30,7 @@ extension Keyspace {
   private mutating func poll(_ command: WriteCommand, stepsMax: Int) -> PollResult {
     // The changes are discarded, so a wrong local clock can only delay or hasten the proposal. Keys
     // must still expire by the replicated clock.
-    let now = max(clock, Int64(clamping: localTime))
+    let now = readTime
     let (stepsPerStream, stepsPerDelivery) = (2, 4)
     hasGroupChanged = false
     resetDeliveryBudget()
