@@ -10,6 +10,7 @@ x-environment: &environment
   RAFTLOG_TLS_CERT: /etc/raftlog/tls/tls.crt
   RAFTLOG_TLS_KEY: /etc/raftlog/tls/tls.key
   RAFTLOG_TLS_CA: /etc/raftlog/tls/ca.crt
+  RAFTLOG_ARCHIVE: /var/lib/raftlog-archive/main
 
 x-node: &node
   image: raftlog
@@ -43,23 +44,34 @@ services:
       <<: *environment
       RAFTLOG_ID: 1
     ports: ["127.0.0.1:6401:6379", "127.0.0.1:7081:7080"]
-    volumes: ["data1:/var/lib/raftlog", "./secrets/tls:/etc/raftlog/tls:ro,z"]
+    volumes:
+      - data1:/var/lib/raftlog
+      - archive:/var/lib/raftlog-archive
+      - ./secrets/tls:/etc/raftlog/tls:ro,z
   node2:
     <<: *node
     environment:
       <<: *environment
       RAFTLOG_ID: 2
     ports: ["127.0.0.1:6402:6379", "127.0.0.1:7082:7080"]
-    volumes: ["data2:/var/lib/raftlog", "./secrets/tls:/etc/raftlog/tls:ro,z"]
+    volumes:
+      - data2:/var/lib/raftlog
+      - archive:/var/lib/raftlog-archive
+      - ./secrets/tls:/etc/raftlog/tls:ro,z
   node3:
     <<: *node
     environment:
       <<: *environment
       RAFTLOG_ID: 3
     ports: ["127.0.0.1:6403:6379", "127.0.0.1:7083:7080"]
-    volumes: ["data3:/var/lib/raftlog", "./secrets/tls:/etc/raftlog/tls:ro,z"]
+    volumes:
+      - data3:/var/lib/raftlog
+      - archive:/var/lib/raftlog-archive
+      - ./secrets/tls:/etc/raftlog/tls:ro,z
 
 volumes:
   data1:
   data2:
   data3:
+  # Give this volume a driver for other storage, such as NFS, so that it outlives the host.
+  archive:

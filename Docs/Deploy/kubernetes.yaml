@@ -123,6 +123,8 @@ spec:
             - {name: RAFTLOG_LOG_FORMAT, value: json}
           envFrom:
             - secretRef: {name: raftlog-passwords}
+            # RAFTLOG_ARCHIVE and the AWS_ variables, for an archive in S3.
+            - secretRef: {name: raftlog-archive, optional: true}
           ports:
             - {name: client, containerPort: 6379}
             - {name: peer, containerPort: 7001}

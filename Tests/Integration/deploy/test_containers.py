@@ -33,12 +33,13 @@ def read(cluster, node):
 def test_compose_services_form_a_cluster(network):
     services = deployment.documents("compose.yaml")[0]["services"]
     network.client_options = deployment.client_options(deployment.make_secrets("Compose"))
+    Path("archive").mkdir()
     hosts = dict(zip(services, network.create(len(services))))
     for name, node in hosts.items():
         service = services[name]
         env = IMAGE_VARIABLES | deployment.variables(Path(service["env_file"]).read_text())
         mounts = {
-            target: source if source.startswith(".") else node.volume
+            target: node.volume if source.startswith("data") else source
             for source, target, *_ in (volume.split(":") for volume in service["volumes"])
         }
         command = ENTRYPOINT + json.loads(deployment.image_setting("CMD"))
@@ -54,6 +55,7 @@ def test_compose_services_form_a_cluster(network):
     network[2].stop()
     network[3].stop()
     network.wait_until(lambda: not is_healthy("node1"), "the health check fails without a quorum")
+    assert "SET" in run("walinspect", "dump", "archive/main", "--key", "key").stdout
 
 
 class Pods:
@@ -177,6 +179,31 @@ def test_pod_with_a_lost_volume_is_replaced(pods, network):
     write(network, lost, "later")
     pods.start(network[1])
     assert read(network, network[1]) == "later"
+
+
+def test_pods_are_restored_as_the_readme_says(pods, network):
+    first, address = network[1], f"raftlog-1.{pods.domain}:7001"
+    run("raftlog", "backup", "--data", first.volume / "data", "--to", "archive")
+    for node in network:
+        node.kill()
+        pods.provision(node)
+    pods.start(first)
+    pods.wait_for("startup", "liveness")
+    readme = deployment.read("README.md")
+    script = re.search(r'(?s)sh -c "(cd .*?)"', readme)[1]
+    script = script.replace("/var/lib/raftlog", str(first.volume))
+    script = script.replace("s3://backups/main", os.path.abspath("archive"))
+    run("sh", "-c", script, env={"domain": pods.domain})
+    pods.config_maps["raftlog-join"] = {"addresses": address}
+    (peers,) = (v for v in pods.container["env"] if v["name"] == "RAFTLOG_PEERS")
+    peers["value"] = re.search(r"'RAFTLOG_PEERS=(.*)'", readme)[1]
+    first.kill()
+    for node in network:
+        pods.start(node)
+    for n in 2, 3:
+        pods.members("add", f"{n}=raftlog-{n}.{pods.domain}:7001")
+    pods.wait_for("readiness")
+    assert read(network, network[3]) == "value"
 
 
 def test_pods_load_a_renewed_certificate(pods, network):
