@@ -126,7 +126,7 @@ let package = Package(
     module(
       "Sources/Consensus/RaftLog", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
       "LogStorage", "Raft", "RaftNode", "RaftRuntime", "RaftTransport", metrics, logging,
-      nio("NIOCore"), lifecycle, tracing),
+      nio("NIOCore"), lifecycle, system, tracing),
 
     module("Sources/Server/RESPCodec", "LogBuffers"),
     module(

@@ -1,168 +1,249 @@
-import LogBuffers
+public import LogArchive
 public import LogFormat
 package import LogIO
 import LogRecovery
-import LogStorage
 
-/// The result of `Archive.backUp(dataDirectory:progress:)`.
+/// The result of a complete backup.
 public struct Backup: Sendable {
   /// The contents of the archive after the backup.
-  public fileprivate(set) var catalog: ArchiveCatalog
+  public let catalog: ArchiveCatalog
   /// The last entry in the backup, which is a restore point.
-  public fileprivate(set) var lastIndex: LogIndex = 0
+  public let lastIndex: LogIndex
+  /// The time of that entry. A data directory cannot show that it is stale, but this time can.
+  public let time: LogTime
   /// The objects that the backup added.
-  public fileprivate(set) var added: [ArchiveObject] = []
-  /// The previous timeline of a standalone log, if the backup could not continue it.
-  public fileprivate(set) var endedHistory: ArchiveHistory?
-
-  fileprivate mutating func add(_ object: ArchiveObject) {
-    catalog.insert(object)
-    added.append(object)
-  }
+  public let added: ArchiveChange
+  /// The objects that the backup deleted, because they were older than the retention.
+  public let pruned: ArchiveChange
 }
 
 extension Archive {
-  private static let backupAttemptsMax = 5
-
-  /// Backs up a data directory, blocking the calling thread.
-  package func backUp(dataDirectory path: String, progress: (Double) -> Void = { _ in }) throws
-    -> Backup
-  {
-    try backUp(directory: POSIXDirectory(path: path), progress: progress)
-  }
-
-  package func backUp(directory: any StorageDirectory, progress: (Double) -> Void = { _ in }) throws
-    -> Backup
-  {
-    var added: [ArchiveObject] = []
-    var attempt = 1
-    while true {
-      let isLive = try directory.isLocked()
-      // Let the writer record its commit index, which it does every 100 ms by default.
-      if isLive { BlockingThread.sleep(for: .milliseconds(300)) }
-      var backup: Backup?
-      do {
-        try backUp(BackupSource(directory), &backup, progress: progress)
-        backup!.added.insert(contentsOf: added, at: 0)
-        return backup!
-      } catch  where isLive && attempt < Self.backupAttemptsMax && !(error is ArchiveError) {
-        // The writer may have compacted the log or replaced its snapshot since the scan.
-        added += backup?.added ?? []
-        attempt += 1
-      }
-    }
-  }
-
-  private func backUp(_ source: BackupSource, _ backup: inout Backup?, progress: (Double) -> Void)
-    throws
-  {
-    var result = Backup(catalog: try catalog(writingAs: source.group), lastIndex: source.lastIndex)
-    defer { backup = result }
-    let previous = result.catalog.history
-    if source.isCluster {
-      try checkForFork(result.catalog, source)
-    } else if try previous.isCluster || !continues(result.catalog, source) {
-      let history = ArchiveHistory(group: source.group, timeline: previous.timeline + 1)
-      result.catalog = ArchiveCatalog(history: history)
-      result.endedHistory = previous.isCluster ? nil : previous
-    }
-    let (history, time) = (result.catalog.history, Self.now)
-    // Fill every gap that the log can fill, but skip the entries before the oldest base.
-    let starts = result.catalog.objects.filter { $0.kind != .entries }.map(\.previous.index)
-    let first = max(source.view.firstIndex, starts.reduce(source.boundary.index, min) + 1)
-    let missing = result.catalog.missingEntries(in: first..<source.lastIndex + 1)
-    let needsBase = !result.catalog.objects.contains {
-      source.isBase($0) && $0.previous.index <= source.boundary.index
-        && result.catalog.missingEntries(in: $0.indices.clamped(to: 0..<first)).isEmpty
-    }
-
-    // The sizes of entries are unknown, so assume that they are equal.
-    let entryBytes = source.averageEntryBytes
-    let total =
-      missing.reduce(0) { $0 + Double($1.count) * entryBytes }
-      + Double(needsBase ? source.snapshot?.fileBytes ?? 0 : 0)
-    var done = 0.0
-    func advance(_ bytes: Double) {
-      done += bytes
-      progress(min(done / max(total, 1), 1))
-    }
-
-    for range in missing {
-      var (pending, bytes) = ([Entry](), 0)
-      try source.view.replay(from: range.lowerBound, to: range.upperBound - 1) { entries in
-        pending += entries
-        bytes += entries.reduce(0) { $0 + $1.payload.count + MemoryLayout<Entry>.stride }
-        if bytes >= Self.objectBytes || entries.last?.index == range.upperBound - 1 {
-          result.add(try put(pending, in: history, time: time))
-          advance(Double(pending.count) * entryBytes)
-          (pending, bytes) = ([], 0)
-        }
-        return true
-      }
-    }
-    guard needsBase else { return }
-    if let snapshot = source.snapshot {
-      result.add(
-        try put(snapshot, boundary: source.boundary, in: history, time: time) {
-          advance(Double($0))
-        })
-    } else {
-      result.add(try putStart(after: source.boundary, in: history, time: time))
-    }
-  }
-
-  /// Returns whether a standalone log provably continues the archived timeline.
+  /// Copies the newest snapshot and the committed entries of a cluster member or a standalone log.
   ///
-  /// This compares every entry that both of them have.
-  private func continues(_ catalog: ArchiveCatalog, _ source: BackupSource) throws -> Bool {
-    let first = source.view.firstIndex
-    guard catalog.lastIndex <= source.lastIndex else { return false }
-    guard first <= catalog.lastIndex else { return catalog.objects.contains(where: source.isBase) }
-    let common = catalog.archivedEntries(from: first)
-    for range in common where try hasSameEntries(in: range, catalog, source) != true {
-      return false
+  /// The backup holds every write that the directory showed as possibly acknowledged when the call
+  /// began. Objects that the archive already has are verified instead of copied. The log may be in use
+  /// by any process, and is neither locked nor modified. The next backup resumes an interrupted one.
+  ///
+  /// - Parameters:
+  ///   - path: The data directory.
+  ///   - retention: How far back from the last entry the archive must stay restorable. Older data is
+  ///     deleted. By default, nothing is.
+  ///   - progress: Called on another thread with the completed fraction, from 0 through 1.
+  /// - Throws: `ArchiveError` with the code `incomplete` or `forked`, after storing what it safely
+  ///   can, or for a problem with the archive. `LogError` or `StorageError` if the directory is too
+  ///   damaged to store anything.
+  @discardableResult
+  public func backUp(
+    dataDirectory path: String, retention: Duration? = nil,
+    progress: @escaping @Sendable (Double) -> Void = { _ in }
+  ) async throws -> Backup {
+    try await offload {
+      try BackupJob(POSIXDirectory(path: path), to: $0, retention: retention, progress: progress)
+        .run()
     }
-    return !common.isEmpty || catalog.objects.contains(where: source.isBase)
+  }
+}
+
+extension ClusterNode {
+  /// Backs up this node, with every write that the cluster had acknowledged when the call began.
+  ///
+  /// The node first confirms the commit index with a quorum (Raft dissertation 6.4). Otherwise, this is
+  /// the same as `Archive.backUp(dataDirectory:retention:progress:)`.
+  ///
+  /// - Throws: Also `ReplicatedLogError` if the node cannot reach a quorum.
+  @discardableResult
+  public func backUp(
+    to archive: Archive, retention: Duration? = nil,
+    progress: @escaping @Sendable (Double) -> Void = { _ in }
+  ) async throws -> Backup {
+    let index = try await request("backUp") { (runtime) throws(ReplicatedLogError) in
+      try await runtime.appliedState(.linearizable).index
+    }
+    return try await archive.offload { [path = configuration.directory] in
+      let job = BackupJob(
+        try POSIXDirectory(path: path), to: $0, retention: retention, progress: progress)
+      job.committed = index
+      return try job.run()
+    }
+  }
+}
+
+/// One backup of a data directory. It blocks the calling thread.
+package final class BackupJob {
+  private static let attemptsMax = 5
+  private static let pauseTime = Duration.milliseconds(20)
+  /// The pauses that a running member gets to commit its entries and to record that.
+  private static let pausesMax = 250
+
+  /// An entry that the cluster has confirmed to be committed, its epoch, and that cluster.
+  package var committed: LogIndex?, epoch: UInt64?, group: UID?
+  /// The sides of a fork to give up first.
+  package var abandoned: [ArchiveHistory] = []
+  package var sleep: (Duration) -> Void = BlockingThread.sleep
+  private let directory: any StorageDirectory
+  private let archive: Archive
+  private let retention: Duration?
+  private let progress: (Double) -> Void
+  /// The last write in the directory when the backup began.
+  private var lastWrite: LogPosition?
+  private var writer: ArchiveWriter!
+
+  package init(
+    _ directory: any StorageDirectory, to archive: Archive, retention: Duration? = nil,
+    progress: @escaping (Double) -> Void = { _ in }
+  ) {
+    (self.directory, self.archive) = (directory, archive)
+    (self.retention, self.progress) = (retention, progress)
   }
 
-  /// Compares a node's log with the newest object that it overlaps. They differ only if a copy of a
-  /// data directory has been run, for example after the rollback of a virtual machine.
-  private func checkForFork(_ catalog: ArchiveCatalog, _ source: BackupSource) throws {
-    let local = source.view.firstIndex..<max(source.view.firstIndex, source.lastIndex + 1)
-    guard
-      let object = catalog.objects.last(where: { $0.kind == .entries && $0.indices.overlaps(local) }
-      )
-    else { return }
-    let range = ClosedRange(object.indices.clamped(to: local))
-    guard try hasSameEntries(in: range, catalog, source) == false else { return }
-    throw ArchiveError(
-      .foreign,
-      "the log and \(store.location) differ in \(RangeFormat.entries(range)), so the data directory "
-        + "was copied or rolled back; use a new location")
-  }
-
-  /// Compares the log with the archive. Returns `nil` if the archived entries are damaged.
-  private func hasSameEntries(
-    in range: ClosedRange<LogIndex>, _ catalog: ArchiveCatalog, _ source: BackupSource
-  ) throws -> Bool? {
-    var (archived, local) = (Hasher(), Hasher())
-    func add(_ entries: [Entry], to hasher: inout Hasher) -> Bool {
-      for entry in entries {
-        hasher.combine(entry.term)
-        hasher.combine(entry.kind)
-        hasher.combine(entry.time)
-        // The checksum is the same for all records of one length that end with their own.
-        hasher.combine(entry.payload.count)
-        hasher.combine(entry.payload)
+  package func run() throws -> Backup {
+    for _ in 1..<Self.attemptsMax where try directory.isLocked() {
+      do {
+        return try attempt()
+      } catch  where (error as? ArchiveError)?.code ?? .incomplete == .incomplete {
+        // The writer may have compacted the log or replaced its snapshot since the scan.
+        sleep(Self.pauseTime)
       }
-      return true
     }
+    return try attempt()
+  }
+
+  private func attempt() throws -> Backup {
+    let source = try readSource()
+    if writer == nil {
+      writer = try ArchiveWriter(archive, group: source.group, isCluster: source.isCluster)
+    }
+    let (last, time) = (source.last.index, source.time)
+    if let committed, committed <= last, let epoch, source.epochs.epoch(at: committed)?.id != epoch
+    {
+      throw ArchiveError(
+        .foreign,
+        "entry \(committed) of \(directory.path) is not the cluster's, so the directory is a copy; "
+          + "back up the directory of a running member")
+    }
+    try writer.follow(source.epochs, through: last, entry: source.entry)
+    if !abandoned.isEmpty {
+      try writer.putLinks()
+      for history in exchange(&abandoned, with: []) {
+        guard try archive.catalog(history).history != writer.catalog.history else {
+          throw ArchiveError(
+            .foreign,
+            "\(history) is the history of \(directory.path); to give it up, run this command on the "
+              + "directory of the other history")
+        }
+        try archive.abandon(history)
+      }
+      writer = nil
+      return try attempt()
+    }
+    if !source.isCluster, let base = writer.catalog.base(for: last),
+      base.kind == .snapshot, base.previous.index > source.boundary.index
+    {
+      throw ArchiveError(
+        .incomplete,
+        "the archived log was trimmed through \(base.previous.index), but \(directory.path) starts "
+          + "at \(source.firstIndex), so it was copied or rolled back; use a new location")
+    }
+    let limit = retention.map { time - max($0, .zero) }
+    let first = source.isCluster ? LogIndex.max : source.firstIndex
+    var damage: String?
     do {
-      try read(range, in: catalog) { add($0, to: &archived) }
-    } catch let error as ArchiveError where error.object != nil {
-      return nil
+      damage = try copy(source)
+    } catch let error as ArchiveError where error.code == .unreachable && limit != nil {
+      // The store may be full.
+      guard (try? writer.prune(before: limit!, keeping: first)) != nil else { throw error }
+      damage = try copy(source)
     }
-    try source.view.replay(from: range.lowerBound, to: range.upperBound) { add($0, to: &local) }
-    return archived.finalize() == local.finalize()
+    let problems = source.problems + [damage, missingWrites(of: source)].compactMap(\.self)
+    guard problems.isEmpty else {
+      let point = writer.catalog.restorePoints.last.map { "index \($0.upperBound)" } ?? "none"
+      throw ArchiveError(
+        .incomplete,
+        "the backup of \(directory.path) through index \(last) (\(time)) is incomplete: "
+          + problems.joined(separator: ". Also, ") + ". Newest restore point: \(point)")
+    }
+    if let limit { try writer.prune(before: limit, keeping: first) }
+    if let fork = writer.fork {
+      throw ArchiveError(.forked, "backed up through index \(last) (\(time)), but \(fork)")
+    }
+    return Backup(
+      catalog: writer.catalog, lastIndex: last, time: time, added: writer.added,
+      pruned: writer.deleted)
+  }
+
+  // MARK: The source
+
+  private func readSource() throws -> BackupSource {
+    let source = try BackupSource(directory) { sleep(Self.pauseTime) }
+    if let group, group != source.group {
+      throw ArchiveError(
+        .foreign,
+        "\(directory.path) belongs to \(source.group), but the nodes that were asked belong to the "
+          + "cluster \(group); check the directory and the addresses")
+    }
+    guard lastWrite == nil else { return source }
+    lastWrite = source.lastWrite
+    guard source.isLive, !covers(source.last) else { return source }
+    for _ in 0..<Self.pausesMax {
+      if covers(try WatermarkEvidence.read(in: directory).record?.commit ?? source.last) { break }
+      sleep(Self.pauseTime)
+    }
+    return try readSource()
+  }
+
+  /// Returns whether a commit settles all writes. A later term has replaced the entries after it.
+  private func covers(_ commit: LogPosition) -> Bool {
+    committed.map { commit.index >= $0 } ?? (commit >= lastWrite!)
+  }
+
+  private func missingWrites(of source: BackupSource) -> String? {
+    guard !covers(source.last) else { return nil }
+    let first = source.last.index + 1
+    let entries = RangeFormat.entries(first, max(first, committed ?? lastWrite!.index))
+    return committed != nil
+      ? "the node lacks the committed \(entries); wait until it has caught up, or back up the leader"
+      : "\(entries) may have been acknowledged, but the node does not know that; back up a member "
+        + "of a running quorum, or keep all entries with `raftlog recover-quorum`"
+  }
+
+  // MARK: Copying
+
+  /// Makes the source's last index an intact restore point, or returns why that is impossible.
+  private func copy(_ source: BackupSource) throws -> String? {
+    let base =
+      source.snapshot.map { writer.base($0, boundary: source.boundary) }
+      ?? writer.start(
+        after: source.boundary, at: max(source.time, LogTime(milliseconds: wallClockNow())))
+    let last = source.last.index
+    try writer.putLinks()
+    while true {
+      let plan = writer.plan(from: source.firstIndex, base: base, fillsGaps: true) { _ in true }
+      // The sizes of entries are unknown, so assume that they are equal.
+      let total = plan.entries.reduce(Double(plan.addsBase ? base.size : 0)) {
+        $0 + Double($1.count) * source.averageEntryBytes
+      }
+      var (done, damage) = (0.0, LogError?.none)
+      func advance(_ bytes: Double) {
+        done += bytes
+        progress(min(done / max(total, 1), 1))
+      }
+      for range in plan.entries {
+        damage =
+          try source.read(range) { entries in
+            try writer.append(entries)
+            advance(Double(entries.count) * source.averageEntryBytes)
+          } ?? damage
+      }
+      try writer.flush()
+      // The base comes last, so that an interrupted first backup has no restore point.
+      if plan.addsBase { try writer.put(base, from: source.snapshot) { advance(Double($0)) } }
+      guard let used = writer.catalog.base(for: last) else {
+        let missing = writer.catalog.missingEntries(in: base.indices.lowerBound..<last + 1).first
+        let cause = damage.map { "; \($0.message)" } ?? ", which the newest valid snapshot needs"
+        return "it lacks \(missing.map { RangeFormat.entries(ClosedRange($0)) } ?? "entries")"
+          + "\(cause); back up another member, or repair this one and take a snapshot"
+      }
+      if try writer.verify(used, through: last) { return nil }
+    }
   }
 }

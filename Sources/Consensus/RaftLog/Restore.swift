@@ -56,27 +56,30 @@ public struct Restore: Sendable {
   }
 
   /// Writes the data directory, blocking the calling thread.
-  package func run(dataDirectory path: String, progress: (Double) -> Void) throws -> UID {
+  package func run(dataDirectory path: String, progress: @escaping (Double) -> Void) throws -> UID {
+    _ = try findBase(in: catalog)
+    let target = try StagedDirectory(path: path)
+    return try run(seed: .random(in: 0 ... .max), progress: progress) { try target.publish($0) }
+  }
+
+  /// Restores into the empty directory that `attempt` supplies, again after each damaged object.
+  package func run(
+    seed: UInt64, progress: @escaping (Double) -> Void = { _ in },
+    attempt: ((any StorageDirectory) throws -> UID) throws -> UID
+  ) throws -> UID {
     var catalog = catalog
     var base = try findBase(in: catalog)
-    let target = try StagedDirectory(path: path)
     while true {
       do {
-        return try target.publish { staging in
-          try write(
-            from: base, catalog, in: staging, seed: .random(in: 0 ... .max), progress: progress)
+        return try attempt {
+          try write(from: base, catalog, in: $0, seed: seed, progress: progress)
         }
       } catch {
         guard let error = error as? ArchiveError, let object = error.object else { throw error }
-        catalog.remove([object])
+        catalog.markDamaged([object])
         base = try findBase(in: catalog, after: error)
       }
     }
-  }
-
-  /// Writes the log into an empty directory, without staging or a second attempt.
-  package func write(in directory: any StorageDirectory, seed: UInt64) throws -> UID {
-    try write(from: findBase(in: catalog), catalog, in: directory, seed: seed) { _ in }
   }
 
   private func findBase(in catalog: ArchiveCatalog, after cause: ArchiveError? = nil)
@@ -95,12 +98,14 @@ public struct Restore: Sendable {
     let name = try clusterName.map(ClusterName.init(validating:))
     var options = EngineOptions()
     options.entryBytesMax = Layout.entryBytesMax
-    let term = self.catalog.objects.map(\.last.term).max() ?? 0
     let range = base.indices.lowerBound..<index + 1
-    let entryBytes = catalog.objects.filter { $0.kind == .entries && $0.indices.overlaps(range) }
-      .reduce(0) { $0 + Double($1.size) }
+    let entryBytes = catalog.objects.lazy.filter {
+      $0.kind == .entries && $0.indices.overlaps(range)
+    }
+    .reduce(0) { $0 + Double($1.size) }
     var log = try NewLog(
-      in: directory, after: base.previous, time: snapshot?.header.time, term: term, recovering: nil,
+      in: directory, after: base.previous, time: snapshot?.header.time, term: catalog.lastTerm,
+      recovering: (.archive, index),
       as: catalog.history.isCluster ? (id: id, address: address, clusterName: name) : nil,
       dataBytes: Int(min(entryBytes, 0x1p60)), options: options, seed: seed,
       reporter: StorageReporter(nil))
@@ -118,7 +123,7 @@ public struct Restore: Sendable {
     if let snapshot {
       var state = snapshot.state
       let (header, total) = (snapshot.header, Double(max(state.remaining, 1)))
-      try log.copySnapshot(header.name, configurationIndex: header.configurationIndex) {
+      try log.copySnapshot(header) {
         progress(1 - (1 - logShare) * Double(state.remaining) / total)
         return try archive.decoding(base) { try state.next() }
       }

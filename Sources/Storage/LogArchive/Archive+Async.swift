@@ -1,37 +1,19 @@
 import Dispatch
-import LogBuffers
+package import LogBuffers
 public import LogFormat
 import Synchronization
 
 // The public operations. Each one runs its blocking counterpart on a dispatch queue.
 extension Archive {
-  /// Copies the newest snapshot and the committed entries of a cluster member or a standalone log,
-  /// except for those that the archive already has.
-  ///
-  /// The log may be in use by any process. It is neither locked nor modified. An interrupted backup
-  /// leaves the archive valid, and the next one resumes it.
-  ///
-  /// - Parameters:
-  ///   - path: The data directory.
-  ///   - progress: Called on another thread with the completed fraction, from 0 through 1.
-  /// - Throws: `ArchiveError` for a problem with the archive. `LogError` or `StorageError` if
-  ///   the data directory is damaged or unreadable.
-  @discardableResult
-  public func backUp(
-    dataDirectory path: String, progress: @escaping @Sendable (Double) -> Void = { _ in }
-  ) async throws -> Backup {
-    try await offload { try $0.backUp(dataDirectory: path, progress: progress) }
-  }
-
-  /// Returns the catalog of every history in the archive, ordered by history.
+  /// Returns the catalog of every history in the archive. It has several only after a fork.
   public func catalogs() async throws -> [ArchiveCatalog] {
     try await offload { try $0.catalogs() }
   }
 
-  /// Returns the catalog of a history, which by default is the newest one.
+  /// Returns the catalog of a history, which by default is the only one that is not abandoned.
   ///
-  /// - Throws: `ArchiveError` with the code `empty` if there are no objects, or `foreign` if the
-  ///   history does not exist or the default is ambiguous.
+  /// - Throws: `ArchiveError` with the code `empty` if there are no objects, `forked` if there are
+  ///   several histories to choose from, or `foreign` if the history does not exist.
   public func catalog(_ history: ArchiveHistory? = nil) async throws -> ArchiveCatalog {
     try await offload { try $0.catalog(history) }
   }
@@ -44,45 +26,35 @@ extension Archive {
     Entries(archive: self, cursor: Cursor(range, in: catalog))
   }
 
-  /// Returns the index of the last archived entry that was written at or before `time`.
+  /// Returns the index of the last entry that was written at or before `time`.
   ///
-  /// Without `timestamp`, the result is the last entry that had been archived by then, so its
-  /// resolution is the interval between uploads.
-  ///
-  /// - Parameters:
-  ///   - time: Milliseconds since the Unix epoch.
-  ///   - catalog: The catalog of the history to search.
-  ///   - timestamp: Returns the time that an entry records, or `nil` if it records none. The search
-  ///     ends before the first entry with a later time.
-  /// - Throws: `ArchiveError` with the code `notRestorable` if the archive does not cover `time`.
-  public func index(
-    at time: UInt64, in catalog: ArchiveCatalog, timestamp: (@Sendable (Entry) -> UInt64?)? = nil
-  ) async throws -> LogIndex {
-    try await offload { try $0.index(at: time, in: catalog, timestamp: timestamp) }
+  /// - Throws: `ArchiveError` with the code `notRestorable` and a `nearestIndex` unless the next entry
+  ///   is archived, as proof that nothing is missing, or if a corrected clock has made `time`
+  ///   ambiguous.
+  public func index(at time: LogTime, in catalog: ArchiveCatalog) async throws -> LogIndex {
+    try await offload { try $0.index(at: time, in: catalog) }
   }
 
-  /// Reads an object completely and verifies every checksum in it.
+  /// Reads every object of a history, and proves that all of its restore points can be restored.
   ///
-  /// - Throws: `ArchiveError` if the object is missing, corrupt or cannot be read.
-  public func verify(_ object: ArchiveObject) async throws {
-    try await offload { try $0.verify(object) }
-  }
-
-  /// Deletes the objects that no restore point at or after `time` needs.
-  ///
-  /// - Parameters:
-  ///   - history: The history to prune. The default is the newest one.
-  ///   - time: Milliseconds since the Unix epoch.
-  /// - Returns: The catalog of the remaining objects.
+  /// - Returns: The catalog without the objects that were pruned in the meantime.
+  /// - Throws: `ArchiveError` if an object is corrupt or the last index cannot be restored, and as
+  ///   for `catalog(_:)`.
   @discardableResult
-  public func prune(_ history: ArchiveHistory? = nil, before time: UInt64) async throws
-    -> ArchiveCatalog
-  {
+  public func verify(_ history: ArchiveHistory? = nil) async throws -> ArchiveCatalog {
     try await offload {
       var catalog = try $0.catalog(history)
-      try $0.prune(&catalog, before: time)
+      if let damage = try $0.verify(&catalog).first { throw damage }
       return catalog
     }
+  }
+
+  /// Gives up one side of a fork. It no longer causes errors unless it grows, and can be restored by
+  /// its ID until the retention of the remaining history prunes it.
+  ///
+  /// - Throws: `ArchiveError` with the code `foreign` if the history is unknown or the only one.
+  public func abandon(_ history: ArchiveHistory) async throws {
+    try await offload { try $0.abandon(history) }
   }
 
   /// Runs blocking work outside the cooperative thread pool. If the task is cancelled, the work
@@ -90,7 +62,7 @@ extension Archive {
   package func offload<Value: Sendable>(_ body: @escaping @Sendable (Archive) throws -> Value)
     async throws -> Value
   {
-    let store = CancellableStore(store)
+    let store = SupervisedStore(store)
     let result = await withTaskCancellationHandler {
       await withCheckedContinuation { continuation in
         DispatchQueue(label: "raftlog.archive").async {
@@ -127,31 +99,37 @@ extension Archive {
   }
 }
 
-/// Forwards requests to another store until it is cancelled.
-private final class CancellableStore: ArchiveStore {
+/// Forwards requests to another store until it is cancelled, and counts their progress.
+package final class SupervisedStore: ArchiveStore {
   private let base: any ArchiveStore
   private let isCancelled = Atomic(false)
+  private let stepCount = Atomic(0)
 
-  init(_ base: any ArchiveStore) { self.base = base }
+  package init(_ base: any ArchiveStore) { self.base = base }
 
-  var location: String { base.location }
+  package var location: String { base.location }
+  /// Increases with each request, uploaded chunk and listed object.
+  package var steps: Int { stepCount.load(ordering: .relaxed) }
 
-  func cancel() { isCancelled.store(true, ordering: .relaxed) }
+  package func cancel() { isCancelled.store(true, ordering: .relaxed) }
 
-  func put(_ name: String, size: Int, chunks: () throws -> Bytes?) throws {
-    try unlessCancelled { try base.put(name, size: size) { try unlessCancelled(chunks) } }
+  package func put(_ name: String, size: Int, chunks: () throws -> Bytes?) throws {
+    try step { try base.put(name, size: size) { try step(chunks) } }
   }
 
-  func get(_ name: String, range: Range<Int>) throws -> Bytes? {
-    try unlessCancelled { try base.get(name, range: range) }
+  package func get(_ name: String, range: Range<Int>) throws -> Bytes? {
+    try step { try base.get(name, range: range) }
   }
 
-  func list() throws -> [String: Int] { try unlessCancelled(base.list) }
+  package func list(_ visit: (String, Int) throws -> Void) throws {
+    try step { try base.list { name, size in try step { try visit(name, size) } } }
+  }
 
-  func delete(_ name: String) throws { try unlessCancelled { try base.delete(name) } }
+  package func delete(_ name: String) throws { try step { try base.delete(name) } }
 
-  private func unlessCancelled<Value>(_ body: () throws -> Value) throws -> Value {
+  private func step<Value>(_ body: () throws -> Value) throws -> Value {
     if isCancelled.load(ordering: .relaxed) { throw ArchiveError(.unreachable, "cancelled") }
+    stepCount.wrappingAdd(1, ordering: .relaxed)
     return try body()
   }
 }

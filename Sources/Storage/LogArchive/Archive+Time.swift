@@ -1,55 +1,47 @@
 package import LogFormat
-import LogIO
 
 extension Archive {
-  /// The wall clock in milliseconds since the Unix epoch.
-  package static var now: UInt64 { wallClockNow() }
-
-  /// Returns the index of the last archived entry that was written at or before `time`.
-  package func index(
-    at time: UInt64, in catalog: ArchiveCatalog, timestamp: ((Entry) -> UInt64?)? = nil
-  ) throws -> LogIndex {
-    func failure(_ reason: String, near index: LogIndex) -> ArchiveError {
-      catalog.failure(.notRestorable, "cannot restore to that time: \(reason)", near: index)
-    }
-    let times = catalog.objects.lazy.map(\.time)
-    let (oldest, newest) = (times.min() ?? 0, times.max() ?? 0)
-    guard newest >= time else {
-      throw failure("the last upload was at \(LogTime(milliseconds: newest))", near: .max)
-    }
-    var found = catalog.objects.last { $0.time <= time }?.last.index
-    var isAfterGap = false
-    if let timestamp {
-      var (next, isPast) = ((found ?? 0) + 1, false)
-      for range in catalog.archivedEntries(from: next) where !isPast {
-        if range.lowerBound > next { isAfterGap = true }
-        next = range.upperBound + 1
-        do {
-          try read(range, in: catalog) { entries in
-            for entry in entries where !isPast {
-              guard let written = timestamp(entry) else { continue }
-              if written > time {
-                isPast = true
-              } else {
-                (found, isAfterGap) = (entry.index, false)
-              }
-            }
-            return !isPast
-          }
-        } catch let error as ArchiveError where error.object != nil {
-          var intact = catalog
-          intact.remove([error.object!])
-          throw intact.failure(error.code, error.message, near: found ?? 0)
-        }
+  /// Returns the index after which all entries are later than `time`, and through which none is.
+  package func index(at time: LogTime, in catalog: ArchiveCatalog) throws -> LogIndex {
+    // The last entry that is not later, and the first that is.
+    var (before, after) = (LogIndex?.none, LogIndex?.none)
+    func record(_ indices: ClosedRange<LogIndex>, isLater: Bool) {
+      if isLater {
+        after = min(after ?? .max, indices.lowerBound)
+      } else {
+        before = max(before ?? 0, indices.upperBound)
       }
-      if !isPast, next <= catalog.lastIndex { isAfterGap = true }
     }
-    guard let index = found else {
-      throw failure("the oldest object is from \(LogTime(milliseconds: oldest))", near: 0)
+    for object in catalog.objects {
+      if object.isBase {
+        // The base of a new log has no time.
+        guard object.kind == .snapshot, object.times.upperBound > .epoch,
+          object.times.upperBound <= time
+        else { continue }
+        record(object.last.index...object.last.index, isLater: false)
+      } else if object.times.contains(time) {
+        try read(ClosedRange(catalog.indices(of: object)), in: catalog) { entries in
+          for entry in entries { record(entry.index...entry.index, isLater: entry.time > time) }
+          return true
+        }
+      } else {
+        record(ClosedRange(catalog.indices(of: object)), isLater: object.times.lowerBound > time)
+      }
     }
-    guard !isAfterGap else {
-      throw failure("the entries directly after \(index) are not archived", near: index)
+    func failure(_ reason: String, near index: LogIndex) -> ArchiveError {
+      catalog.failure(.notRestorable, "cannot restore to \(time): \(reason)", near: index)
     }
-    return index
+    guard let before else { throw failure("all archived entries are later", near: 0) }
+    if let after, after <= before {
+      throw failure(
+        "entry \(after) is later, but entry \(before) is not, because a clock was corrected; choose "
+          + "an index from \(after - 1) to \(before)", near: after - 1)
+    }
+    guard after == before + 1 else {
+      throw failure(
+        "entry \(before + 1) is not archived, so writes before that time may be missing",
+        near: before)
+    }
+    return before
   }
 }

@@ -17,8 +17,8 @@ public struct Archive: Sendable {
   package static let objectBytes = 4 << 20
   /// The largest valid object of entries, which bounds the memory of a reader.
   private static let objectBytesMax = 4 * Layout.entryBytesMax
-  private static let batchBytes = 256 << 10
-  private static let chunkBytes = 1 << 20
+  /// These bound the memory of a listing.
+  private static let (objectCountMax, partialCountMax) = (4_000_000, 1000)
 
   /// The store that holds the objects.
   public let store: any ArchiveStore
@@ -60,178 +60,102 @@ public struct Archive: Sendable {
 
   // MARK: Listing
 
-  /// Returns the catalog of every history in the archive, ordered by history.
-  package func catalogs() throws(ArchiveError) -> [ArchiveCatalog] {
-    let objects = try request(store.list).compactMap { ArchiveObject(name: $0, size: $1) }
-    return Dictionary(grouping: objects, by: \.history).map(ArchiveCatalog.init)
-      .sorted { $0.history < $1.history }
+  /// Returns the objects of each cluster or log.
+  func listings() throws(ArchiveError) -> [ArchiveHistory: ArchiveListing] {
+    do {
+      let listings = try listOnce()
+      if listings.values.allSatisfy({ $0.liveTips.count <= 1 }) { return listings }
+    }
+    // A listing is not atomic. It can show a new epoch's entries, but not the link written before.
+    return try listOnce()
   }
 
-  /// Returns the catalog of a history, which by default is the newest one.
+  private func listOnce() throws(ArchiveError) -> [ArchiveHistory: ArchiveListing] {
+    var (listings, count, partialCount) = ([ArchiveHistory: ArchiveListing](), 0, 0)
+    try request {
+      try store.list { name, size in
+        let isPartial = name.hasSuffix(DirectoryArchiveStore.partialSuffix)
+        let intended = isPartial ? String(name.prefix { $0 != "." }) : name
+        guard let object = ArchiveObject(name: intended, size: size) else {
+          guard ArchiveHistory.isOldDirectory(name.prefix { $0 != "/" }) else { return }
+          throw ArchiveError(
+            .unsupported,
+            "\(store.location) has an unsupported older format; read it with the version that wrote "
+              + "it, and use a new location for new backups")
+        }
+        let group = object.history.with(epoch: 0)
+        if !isPartial {
+          count += 1
+          listings[group, default: .init()].objects.append(object)
+        } else if partialCount < Self.partialCountMax {
+          partialCount += 1
+          listings[group, default: .init()].partials.append((name, object.times.upperBound))
+        }
+        guard count > Self.objectCountMax else { return }
+        throw ArchiveError(
+          .unreachable,
+          "\(store.location) has more than \(Self.objectCountMax) objects; move the entries before "
+            + "a recent snapshot elsewhere, and use a shorter retention")
+      }
+    }
+    for group in Array(listings.keys) {
+      listings[group]!.objects.sort(by: ArchiveObject.areOrdered)
+    }
+    return listings
+  }
+
+  /// Returns the catalog of every history in the archive.
+  package func catalogs() throws(ArchiveError) -> [ArchiveCatalog] {
+    try listings().sorted { $0.key.group < $1.key.group }.flatMap { group, listing in
+      listing.tips.map {
+        ArchiveCatalog(group.with(epoch: $0.epoch), in: listing, isAbandoned: $0.isAbandoned)
+      }
+    }
+  }
+
+  /// Returns the catalog of a history, which by default is the only one that is not abandoned.
   package func catalog(_ history: ArchiveHistory? = nil) throws(ArchiveError) -> ArchiveCatalog {
-    let all = try catalogs()
-    guard let newest = all.last else {
+    try select(history, from: catalogs())
+  }
+
+  package func select(_ history: ArchiveHistory?, from all: [ArchiveCatalog]) throws(ArchiveError)
+    -> ArchiveCatalog
+  {
+    guard let first = all.first else {
       throw ArchiveError(
         .empty,
         "\(store.location) contains no archive; use exactly the location that the backups were "
-          + "written to, without the subdirectory of a history")
+          + "written to, without the subdirectory of a cluster or log")
     }
-    if history == nil, all[0].history.group == newest.history.group { return newest }
     if let catalog = all.first(where: { $0.history == history }) { return catalog }
-    let problem = history.map { "has no history \($0)" } ?? "belongs to several clusters or logs"
-    throw ArchiveError(
-      .foreign,
-      "\(store.location) \(problem); select one of these histories: "
-        + all.map(\.history.description).joined(separator: ", "))
-  }
-
-  /// Returns the newest catalog of `group`, which is empty if the archive is new.
-  ///
-  /// - Throws: `ArchiveError` with the code `foreign` if the archive belongs to another group.
-  package func catalog(writingAs group: UID) throws(ArchiveError) -> ArchiveCatalog {
-    let all = try catalogs()
-    if let catalog = all.last(where: { $0.history.group == group }) { return catalog }
-    guard let other = all.first else {
-      return ArchiveCatalog(history: ArchiveHistory(group: group))
+    // The history may have begun new epochs since it was listed.
+    let matches = all.filter { catalog in
+      guard let history else { return !catalog.isAbandoned }
+      return catalog.history.group == history.group && catalog.lineage[history.epoch] != nil
     }
-    throw ArchiveError(
-      .foreign,
-      "\(store.location) is the archive of another cluster or log (\(other.history.group), not "
-        + "\(group)); use a new location, as is also required after a restore")
-  }
-
-  /// Returns whether the store has `object`.
-  package func contains(_ object: ArchiveObject) throws(ArchiveError) -> Bool {
-    try request { try store.get(object.name, range: 0..<0) } != nil
-  }
-
-  // MARK: Writing
-
-  /// Stores one or more consecutive committed entries as one object.
-  package func put(_ entries: [Entry], in history: ArchiveHistory, time: UInt64)
-    throws(ArchiveError) -> ArchiveObject
-  {
-    var batches: [Bytes] = []
-    var rest = entries[...]
-    while let first = rest.first {
-      var builder = BatchBuilder(group: history.group, firstIndex: first.index)
-      while let entry = rest.first,
-        builder.fits(
-          payload: entry.payload.count, term: entry.term, time: entry.time, limit: Self.batchBytes)
-      {
-        builder.append(entry)
-        rest.removeFirst()
+    if matches.count == 1 { return matches[0] }
+    let choices = (matches.isEmpty ? all : matches).map(\.description).joined(separator: ", ")
+    let (code, problem): (ArchiveError.Code, String) =
+      if let history, matches.isEmpty {
+        (.foreign, "has no history \(history)")
+      } else if all.contains(where: { $0.history.group != first.history.group }) {
+        (.foreign, "belongs to several clusters or logs")
+      } else {
+        (.forked, "has a fork, because a log was copied, rolled back or truncated")
       }
-      batches.append(builder.finish(.automatic).body)
-    }
-    let last = entries[entries.count - 1]
-    let object = ArchiveObject(
-      history: history, kind: .entries, previous: LogPosition(index: entries[0].index - 1),
-      last: LogPosition(term: last.term, index: last.index), time: time,
-      checksum: batches.reduce(0) { CRC32C.extend($0, with: $1.span) },
-      size: batches.reduce(0) { $0 + $1.count })
-    var chunks = batches.makeIterator()
-    try request { try store.put(object.name, size: object.size) { chunks.next() } }
-    return object
+    throw ArchiveError(code, "\(store.location) \(problem); choose with --history: \(choices)")
   }
 
-  /// Stores a snapshot file, which is verified as it is read.
-  ///
-  /// - Parameters:
-  ///   - snapshot: The open file.
-  ///   - boundary: The entry after which a log that is restored from this snapshot starts.
-  ///   - history: The history to add the snapshot to.
-  ///   - time: The current time in milliseconds since the Unix epoch.
-  ///   - progress: Called with the size of each chunk.
-  /// - Throws: `ArchiveError`, or `FormatError` or `StorageError` if the file cannot be read.
-  package func put(
-    _ snapshot: SnapshotContent, boundary: LogPosition, in history: ArchiveHistory, time: UInt64,
-    progress: (Int) -> Void = { _ in }
-  ) throws -> ArchiveObject {
-    let object = ArchiveObject(
-      history: history, kind: .snapshot, previous: boundary, last: snapshot.header.position,
-      time: time, checksum: snapshot.footer.digest, size: snapshot.fileBytes)
-    var (offset, digest) = (0, UInt32(0))
-    var readFailure: (any Error)?
-    func nextChunk() throws -> Bytes? {
-      let count = min(Self.chunkBytes, snapshot.footer.offset - offset)
-      guard count > 0 else {
-        guard digest == object.checksum else {
-          throw FormatError(.badChecksum, "\(snapshot.header.name) does not match its digest")
-        }
-        defer { offset = object.size }
-        return offset < object.size ? snapshot.footer.encoded : nil
-      }
-      let chunk = try snapshot.read(count, offset)
-      digest = CRC32C.extend(digest, with: chunk.span)
-      offset += count
-      progress(count)
-      return chunk
+  /// Gives up one side of a fork, so that it no longer causes errors and expires with the other.
+  package func abandon(_ history: ArchiveHistory) throws(ArchiveError) {
+    let catalog = try catalog(history)
+    let tips = catalog.listing.liveTips
+    guard let tip = tips.first(where: { $0.epoch == catalog.history.epoch }) else { return }
+    guard tips.count > 1 else {
+      throw ArchiveError(.foreign, "\(history) is the only remaining history, so it must stay")
     }
-    do {
-      try request {
-        try store.put(object.name, size: object.size) {
-          do {
-            return try nextChunk()
-          } catch {
-            readFailure = error
-            throw error
-          }
-        }
-      }
-    } catch {
-      throw readFailure ?? error
-    }
-    return object
-  }
-
-  /// Stores the base of a log that has no snapshot and starts after `position`.
-  package func putStart(after position: LogPosition, in history: ArchiveHistory, time: UInt64)
-    throws(ArchiveError) -> ArchiveObject
-  {
-    let object = ArchiveObject(
-      history: history, kind: .start, previous: position, last: position, time: time, checksum: 0,
-      size: 0)
-    try request { try store.put(object.name, size: 0) { nil } }
-    return object
-  }
-
-  /// Deletes the objects that no restore point at or after `time` needs, and updates `catalog`.
-  package func prune(_ catalog: inout ArchiveCatalog, before time: UInt64) throws(ArchiveError) {
-    try prune(catalog.prunable(before: time), from: &catalog, before: time)
-  }
-
-  /// Deletes a prefix of `ArchiveCatalog.prunable(before:)`, and the remains of interrupted puts.
-  ///
-  /// Nothing is deleted if that would replace a base with one that fails verification.
-  package func prune(
-    _ objects: [ArchiveObject], from catalog: inout ArchiveCatalog, before time: UInt64
-  ) throws(ArchiveError) {
-    if objects.contains(where: { $0.kind != .entries }),
-      let base = catalog.oldestNeededBase(at: time)
-    {
-      do {
-        try verify(base)
-      } catch  where error.code == .corrupt {
-        throw ArchiveError(
-          .corrupt, "cannot prune, because \(error); delete that file", object: base)
-      }
-    }
-    var attempted: Set<ArchiveObject> = []
-    defer { catalog.remove(attempted) }
-    for object in objects {
-      // A request that fails may still have deleted the object.
-      attempted.insert(object)
-      try request { try store.delete(object.name) }
-    }
-    for name in try request(store.list).keys.sorted()
-    where name.hasSuffix(DirectoryArchiveStore.partialSuffix) {
-      let intended = name.split(separator: ".").dropLast(2).joined(separator: ".")
-      guard let object = ArchiveObject(name: intended, size: 0), object.time < time else {
-        continue
-      }
-      try request { try store.delete(name) }
-    }
+    let mark = ArchiveObject(.abandoned, of: catalog.history, at: tip.lastIndex)
+    try request { try store.put(mark.name, size: 0) { nil } }
   }
 
   // MARK: Reading
@@ -251,15 +175,16 @@ public struct Archive: Sendable {
   /// Returns the verified entries of the next batch, or `nil` at the end of the range.
   func nextBatch(_ cursor: inout Cursor) throws(ArchiveError) -> [Entry]? {
     guard cursor.next <= cursor.last else { return nil }
-    let range = cursor.next...cursor.last
-    if cursor.loaded?.batches.isEmpty != false {
+    if cursor.loaded.map({ cursor.catalog.indices(of: $0.object).contains(cursor.next) }) != true {
       cursor.loaded = nil
       let (object, batches) = try batches(containing: cursor.next, in: cursor.catalog)
-      cursor.loaded = (object, batches.drop { $0.header.lastIndex < range.lowerBound })
+      cursor.loaded = (object, batches.drop { $0.header.lastIndex < cursor.next })
     }
-    let batch = cursor.loaded!.batches.removeFirst()
-    cursor.next = batch.header.lastIndex + 1
-    return try decoding(cursor.loaded!.object) { try batch.entries(in: range) }
+    let (object, batch) = (cursor.loaded!.object, cursor.loaded!.batches.removeFirst())
+    let end = cursor.catalog.indices(of: object).upperBound - 1
+    let range = cursor.next...min(cursor.last, batch.header.lastIndex, end)
+    cursor.next = range.upperBound + 1
+    return try decoding(object) { try batch.entries(in: range) }
   }
 
   /// Passes the entries in `range` to `visit`, one batch at a time, until it returns `false`.
@@ -270,13 +195,37 @@ public struct Archive: Sendable {
     while let entries = try nextBatch(&cursor), try visit(entries) {}
   }
 
+  /// Reads every object of a history with the code that restores it, and excludes the damaged ones
+  /// from `catalog`.
+  ///
+  /// - Returns: The damage, and an error if the last index is not a restore point without it.
+  package func verify(_ catalog: inout ArchiveCatalog, progress: (Int) -> Void = { _ in })
+    throws(ArchiveError) -> [ArchiveError]
+  {
+    var errors: [ArchiveError] = []
+    for object in catalog.objects {
+      do {
+        try verify(object)
+      } catch  where error.object != nil {
+        errors.append(error)
+      }
+      progress(object.size)
+    }
+    catalog.markDamaged(errors.compactMap(\.object))
+    // An object that was listed and no longer exists has been pruned.
+    errors.removeAll { $0.code == .missing }
+    guard errors.isEmpty, catalog.base(for: catalog.lastIndex) == nil else { return errors }
+    let reason = catalog.obstacle(to: catalog.lastIndex).reason
+    return [ArchiveError(.missing, "index \(catalog.lastIndex) cannot be restored: \(reason)")]
+  }
+
   /// Reads an object completely and verifies every checksum in it.
   package func verify(_ object: ArchiveObject) throws(ArchiveError) {
     try decoding(object) {
       switch object.kind {
       case .entries: for batch in try batches(of: object) { try batch.verify() }
       case .snapshot: try snapshot(object).verify()
-      case .start: break
+      case .start, .epoch, .abandoned: break
       }
     }
   }
@@ -290,7 +239,8 @@ public struct Archive: Sendable {
       // Each read from a remote store costs a round trip.
       content.windowBytes = 8 << 20
       guard content.header.group == object.history.group, content.header.position == object.last,
-        content.footer.digest == object.checksum
+        content.footer.digest == object.checksum,
+        !object.history.isCluster || content.header.boundary == object.previous
       else { throw FormatError(.inconsistent, "the snapshot does not match its name") }
       return content
     }
@@ -329,20 +279,13 @@ public struct Archive: Sendable {
     throw failure
   }
 
-  private func batches(of object: ArchiveObject) throws -> [Batch] {
+  package func batches(of object: ArchiveObject) throws -> [Batch] {
     guard object.size <= Self.objectBytesMax else {
       throw FormatError(.outOfRange, "\(object.size) bytes exceed the size limit of an object")
     }
     var rest = try get(object, 0..<object.size)
     guard CRC32C.checksum(rest.span) == object.checksum else {
       throw FormatError(.badChecksum, "the contents do not match the checksum in the name")
-    }
-    // The checksum of a batch header covered fewer bytes in format 1.
-    if rest.count >= 64, (try? Batch(rest)) == nil,
-      rest[0..<4].array.reversed().reduce(0, { $0 << 8 | UInt32($1) })
-        == CRC32C.checksum(rest.span.extracting(4..<64))
-    {
-      throw FormatVersion.error(for: "archive", major: 1)
     }
     var batches: [Batch] = []
     var last = object.previous.index
@@ -374,7 +317,7 @@ public struct Archive: Sendable {
     return bytes
   }
 
-  private func request<Value>(_ body: () throws -> Value) throws(ArchiveError) -> Value {
+  func request<Value>(_ body: () throws -> Value) throws(ArchiveError) -> Value {
     do {
       return try body()
     } catch {

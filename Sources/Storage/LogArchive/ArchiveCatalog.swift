@@ -5,40 +5,76 @@ import LogRecovery
 ///
 /// An index is a restore point if the archive has a base at or before it, the entries that this
 /// base retains, and all entries from the base through that index.
+///
+/// A catalog takes about 100 bytes of memory for each object.
 public struct ArchiveCatalog: Sendable {
   /// The history that the objects belong to.
-  public let history: ArchiveHistory
-  /// The objects, ordered by their last index. Ranges of entries may overlap.
-  public private(set) var objects: [ArchiveObject]
-  /// The indices of all archived entries.
+  public private(set) var history: ArchiveHistory
+  /// The highest index in any object, or 0 if there are no objects.
+  public private(set) var lastIndex: LogIndex = 0
+  /// Whether `Archive.abandon(_:)` has given up this history.
+  public let isAbandoned: Bool
+  /// Call `select` after changing this.
+  var listing: ArchiveListing
+  private(set) var lineage = ArchiveListing.Lineage()
+  /// The usable bases, ordered by rank.
+  private(set) var bases: [ArchiveObject] = []
+  /// The indices of the usable entries.
   private var entries = RangeSet<LogIndex>()
+  private(set) var damaged: Set<ArchiveObject> = []
 
-  package init(history: ArchiveHistory, objects: [ArchiveObject] = []) {
-    self.history = history
-    self.objects = objects.sorted(by: Self.areOrdered)
-    for object in self.objects where object.kind == .entries {
-      entries.insert(contentsOf: object.indices)
+  init(_ history: ArchiveHistory, in listing: ArchiveListing, isAbandoned: Bool = false) {
+    (self.history, self.listing, self.isAbandoned) = (history, listing, isAbandoned)
+    select(history.epoch)
+  }
+
+  /// The bases and the objects of entries, ordered by their last index, except those that are known
+  /// to be damaged. Ranges of entries may overlap, and may extend into the other side of a fork.
+  public var objects: some BidirectionalCollection<ArchiveObject> {
+    listing.objects.lazy.filter(isUsable)
+  }
+
+  /// The highest term in any history of the group.
+  package var lastTerm: Term { listing.objects.lazy.map(\.last.term).max() ?? 0 }
+
+  private func isUsable(_ object: ArchiveObject) -> Bool {
+    !object.isMark && lineage.uses(object) && !damaged.contains(object)
+  }
+
+  /// Returns the part of `object.indices` that belongs to this history.
+  package func indices(of object: ArchiveObject) -> Range<LogIndex> {
+    object.indices.clamped(to: 0..<min(lineage[object.history.epoch] ?? 0, object.last.index) + 1)
+  }
+
+  /// Makes this the catalog of the history that ends with `epoch`.
+  mutating func select(_ epoch: UInt64) {
+    (history.epoch, lineage) = (epoch, listing.lineage(of: epoch))
+    (bases, entries, lastIndex) = ([], RangeSet(), 0)
+    for object in listing.objects { add(object) }
+  }
+
+  private mutating func add(_ object: ArchiveObject) {
+    guard !object.isMark, lineage.uses(object) else { return }
+    let indices = indices(of: object)
+    lastIndex = max(lastIndex, indices.upperBound - 1)
+    guard !damaged.contains(object) else { return }
+    if object.isBase {
+      bases.insert(object, at: bases.partitioningIndex { $0.rank > object.rank })
+    } else {
+      entries.insert(contentsOf: indices)
     }
   }
 
-  private static func areOrdered(_ a: ArchiveObject, _ b: ArchiveObject) -> Bool {
-    (a.last.index, a.time) == (b.last.index, b.time)
-      ? a.name < b.name : (a.last.index, a.time) < (b.last.index, b.time)
+  mutating func insert(_ object: ArchiveObject) {
+    if let replaced = listing.insert(object) { damaged.remove(replaced) }
+    add(object)
   }
 
-  package mutating func insert(_ object: ArchiveObject) {
-    let position = objects.partitioningIndex { !Self.areOrdered($0, object) }
-    guard position == objects.count || objects[position] != object else { return }
-    objects.insert(object, at: position)
-    if object.kind == .entries { entries.insert(contentsOf: object.indices) }
+  /// Excludes objects from the restore points.
+  package mutating func markDamaged(_ objects: [ArchiveObject]) {
+    damaged.formUnion(objects)
+    select(history.epoch)
   }
-
-  package mutating func remove(_ removed: Set<ArchiveObject>) {
-    self = ArchiveCatalog(history: history, objects: objects.filter { !removed.contains($0) })
-  }
-
-  /// The highest index in any object, or 0 if there are no objects.
-  public var lastIndex: LogIndex { objects.last?.last.index ?? 0 }
 
   /// The indices that can be restored, in ascending order.
   public var restorePoints: [ClosedRange<LogIndex>] { restorable.ranges.map { ClosedRange($0) } }
@@ -50,9 +86,11 @@ public struct ArchiveCatalog: Sendable {
     return RangeSet(first..<lastIndex + 1).subtracting(restorable).ranges.map { ClosedRange($0) }
   }
 
-  /// Returns the newest base from which `index` can be restored.
+  /// Returns the base for restoring `index`: the newest snapshot, or else the oldest start.
   public func base(for index: LogIndex) -> ArchiveObject? {
-    objects.last { points(from: $0)?.contains(index) == true }
+    let usable = bases.lazy.filter { points(from: $0)?.contains(index) == true }
+    // No entry records a trim, so it may be later than `index`, or that of a copy of the log.
+    return usable.last { $0.kind == .snapshot } ?? usable.first
   }
 
   /// Returns the last restore point at or before `index`, or else the first one after it.
@@ -77,8 +115,7 @@ public struct ArchiveCatalog: Sendable {
     guard index <= lastIndex else {
       return (.notRestorable, "the archive ends at index \(lastIndex)")
     }
-    let bases = objects.filter { $0.kind != .entries }
-    guard let base = bases.last(where: { $0.last.index <= index }) else {
+    guard let base = bases.last(where: { firstPoint(of: $0) <= index }) else {
       return (
         bases.isEmpty ? .missing : .notRestorable, "the archive has no snapshot at or before it"
       )
@@ -98,35 +135,48 @@ public struct ArchiveCatalog: Sendable {
     return ArchiveError(code, "\(message); \(remedy)", nearestIndex: nearest)
   }
 
-  /// Returns the objects that no restore point at or after `time` needs, in the order in which they
-  /// must be deleted. Duplicates are kept, because two pruners could each delete the other's copy.
-  package func prunable(before time: UInt64) -> [ArchiveObject] {
-    guard let base = oldestNeededBase(at: time) else { return [] }
-    let bases = objects.filter { $0.kind != .entries }
-    let unneeded = bases.filter { $0.last.index >= base.last.index }.map(\.previous.index).min()!
-    return bases.filter { $0.last.index < base.last.index }
-      + objects.filter { $0.kind == .entries && $0.last.index <= unneeded }
-  }
-
-  /// Returns the base that pruning keeps for the restore points at `time`.
-  package func oldestNeededBase(at time: UInt64) -> ArchiveObject? {
-    objects.last { $0.time <= time && points(from: $0) != nil }
+  /// Returns the newest base through `index` that holds nothing later than `time`, and has only
+  /// such objects before it. It serves all restore points from that time on, and the entries from
+  /// `first`.
+  func oldestNeededBase(at time: LogTime, through index: LogIndex, keeping first: LogIndex)
+    -> ArchiveObject?
+  {
+    let limit = objects.lazy.filter { $0.times.upperBound > time }
+      .reduce(index) { min($0, $1.isBase ? $1.last.index : $1.previous.index) }
+    return bases.last {
+      $0.last.index <= limit && $0.previous.index < first && $0.times.upperBound <= time
+        && points(from: $0)?.contains($0.last.index) == true
+    }
   }
 
   /// Returns the objects that contain the entry at `index`.
   func objects(containing index: LogIndex) -> some Sequence<ArchiveObject> {
-    objects[objects.partitioningIndex { $0.last.index >= index }...].lazy.filter {
-      $0.kind == .entries && $0.previous.index < index
+    listing.objects[listing.objects.partitioningIndex { $0.last.index >= index }...].lazy.filter {
+      $0.kind == .entries && $0.previous.index < index && isUsable($0)
+        && indices(of: $0).contains(index)
     }
   }
 
-  private var restorable: RangeSet<LogIndex> { RangeSet(objects.compactMap(points)) }
+  private var restorable: RangeSet<LogIndex> { RangeSet(bases.compactMap(points)) }
 
   /// Returns the indices that can be restored from `base`, or `nil` if there are none.
   private func points(from base: ArchiveObject) -> Range<LogIndex>? {
-    guard base.kind != .entries else { return nil }
-    let first = base.indices.lowerBound
-    let end = entries.ranges.first { $0.contains(first) }?.upperBound ?? first
-    return end > base.last.index ? base.last.index..<end : nil
+    let (first, ranges) = (base.indices.lowerBound, entries.ranges)
+    let run = ranges[ranges.partitioningIndex { $0.upperBound > first }...].first
+    let end = run?.contains(first) == true ? run!.upperBound : first
+    return end > firstPoint(of: base) ? firstPoint(of: base)..<end : nil
+  }
+
+  /// A later start must not hide the loss of entries that the log still had at an earlier index.
+  private func firstPoint(of base: ArchiveObject) -> LogIndex {
+    base == bases.first ? base.firstPoint : base.last.index
+  }
+}
+
+extension ArchiveCatalog: CustomStringConvertible {
+  /// The history with its last index, and the latest time in its last object.
+  public var description: String {
+    let time = objects.last.map { ", \($0.times.upperBound)" } ?? ""
+    return "\(history) (through index \(lastIndex)\(time))"
   }
 }

@@ -12,13 +12,17 @@ public struct ArchiveError: Error, Sendable, CustomStringConvertible {
     case unreachable
     /// The archive belongs to another cluster or log, or to several.
     case foreign
+    /// The archive has several histories of one cluster or log. See `ArchiveHistory`.
+    case forked
+    /// A backup lacks writes that may have been acknowledged. It has stored the others.
+    case incomplete
     /// The archive has no objects.
     case empty
     /// A required object does not exist.
     case missing
     /// An object failed verification.
     case corrupt
-    /// An object was written by a newer version.
+    /// An object was written in another format.
     case unsupported
     /// The requested point is before or after the archived history.
     case notRestorable

@@ -2,33 +2,46 @@ public import LogFormat
 
 /// Identifies a sequence of entries in which an index always refers to the same entry.
 ///
-/// A cluster has one history, because committed entries never change. A standalone log starts a new
-/// timeline when entries that were archived are truncated or lost.
-public struct ArchiveHistory: Hashable, Sendable, Comparable, LosslessStringConvertible {
+/// A history is named after its newest epoch: a term of a cluster, or what follows an open or a
+/// truncation of a standalone log. Its ID therefore changes as it grows. An archive has several
+/// histories only after a fork, when a log was copied, rolled back or truncated.
+public struct ArchiveHistory: Hashable, Sendable, LosslessStringConvertible {
   /// The group ID of the cluster or log.
   public let group: UID
-  /// 0 for a cluster. The timelines of a standalone log are numbered from 1.
-  public let timeline: Int
-
+  package var epoch: UInt64 = 0
   /// Whether this is the history of a cluster rather than a standalone log.
-  public var isCluster: Bool { timeline == 0 }
+  public let isCluster: Bool
 
-  /// Creates an identifier.
-  public init(group: UID, timeline: Int = 0) { (self.group, self.timeline) = (group, timeline) }
+  package init(group: UID, isCluster: Bool) { (self.group, self.isCluster) = (group, isCluster) }
 
   /// Parses the format of `description`.
   public init?(_ text: String) {
-    let parts = text.split(separator: ".")
-    guard let group = parts.first.flatMap({ UID(String($0)) }),
-      let timeline = parts.count == 1 ? 0 : UInt32(parts[1])
+    let parts = text.utf8.split(separator: UInt8(ascii: ".")).map { Substring($0) }
+    isCluster = text.hasPrefix("cluster-")
+    guard parts.count == 2, isCluster || text.hasPrefix("log-"),
+      let group = UID(String(parts[0].drop { $0 != "-" })), let epoch = UInt64(parts[1], radix: 16)
     else { return nil }
-    self.init(group: group, timeline: Int(timeline))
-    guard description == text else { return nil }
+    (self.group, self.epoch) = (group, epoch)
   }
 
-  /// The group ID, followed for a standalone log by a period and the timeline.
-  public var description: String { isCluster ? "\(group)" : "\(group).\(timeline)" }
+  /// The ID, in the form `cluster-<group ID>.<epoch>` or `log-<group ID>.<epoch>`.
+  public var description: String { "\(directory).\(Hex.string(epoch))" }
 
-  /// Orders histories by group ID, then by timeline.
-  public static func < (a: Self, b: Self) -> Bool { (a.group, a.timeline) < (b.group, b.timeline) }
+  /// The directory of all histories of the group.
+  var directory: String { "\(isCluster ? "cluster" : "log")-\(group)" }
+
+  func with(epoch: UInt64) -> Self {
+    var history = self
+    history.epoch = epoch
+    return history
+  }
+
+  /// Returns whether a directory holds objects, in this format or an earlier one.
+  package static func isDirectory(_ name: some StringProtocol) -> Bool {
+    Self("\(name).0") != nil || isOldDirectory(name)
+  }
+
+  static func isOldDirectory(_ name: some StringProtocol) -> Bool {
+    UID(String(name.prefix { $0 != "." })) != nil
+  }
 }

@@ -9,8 +9,8 @@ public protocol ArchiveStore: Sendable {
   /// The location of the store, for messages. It must not contain credentials.
   var location: String { get }
 
-  /// Stores an object of `size` bytes atomically and durably. An object may already exist, in which
-  /// case it has the same contents.
+  /// Stores an object of `size` bytes atomically and durably. It replaces an object with the same
+  /// name, which has the same contents unless it is damaged.
   ///
   /// `chunks` returns the next part of the object, or `nil` after the last part. If it throws, the
   /// store must not create the object and must rethrow the error.
@@ -18,8 +18,9 @@ public protocol ArchiveStore: Sendable {
   /// Returns part of an object, or `nil` if it does not exist. The result is shorter than `range`
   /// only at the end of the object.
   func get(_ name: String, range: Range<Int>) throws -> Bytes?
-  /// Returns the names of all objects with their sizes in bytes.
-  func list() throws -> [String: Int]
-  /// Deletes an object durably. Succeeds if the object does not exist.
+  /// Passes the name and the size in bytes of each object to `visit`, in any order, and rethrows its
+  /// errors.
+  func list(_ visit: (_ name: String, _ size: Int) throws -> Void) throws
+  /// Deletes an object. Succeeds if the object does not exist.
   func delete(_ name: String) throws
 }

@@ -48,25 +48,23 @@ public struct DirectoryArchiveStore: ArchiveStore {
     }
   }
 
-  /// Lists the files of each history. A directory that does not exist is empty.
-  public func list() throws -> [String: Int] {
-    var sizes: [String: Int] = [:]
-    for history in try ifExists({ try POSIXDirectory(path: location).list() }) ?? []
-    where !history.isRegular && ArchiveHistory(history.name) != nil {
-      for file in try POSIXDirectory(path: "\(location)/\(history.name)").list()
-      where file.isRegular {
-        sizes["\(history.name)/\(file.name)"] = file.size
+  /// Lists the files of each cluster or log. A directory that does not exist is empty.
+  public func list(_ visit: (String, Int) throws -> Void) throws {
+    for group in try ifExists({ try POSIXDirectory(path: location).list() }) ?? []
+    where !group.isRegular && ArchiveHistory.isDirectory(group.name) {
+      var result = Result<Void, any Error>.success(())
+      try POSIXDirectory(path: "\(location)/\(group.name)").forEachFile { file in
+        guard file.isRegular, case .success = result else { return }
+        result = Result { try visit("\(group.name)/\(file.name)", file.size) }
       }
+      try result.get()
     }
-    return sizes
   }
 
-  /// Removes a file and syncs its directory.
+  /// Removes a file. If it reappears after a power failure, it is pruned again.
   public func delete(_ name: String) throws {
     let (path, name) = split(name)
-    let directory = try POSIXDirectory(path: path)
-    try ifExists { try directory.remove(name) }
-    try directory.sync(nil)
+    try ifExists { try POSIXDirectory(path: path).remove(name) }
   }
 
   private func split(_ name: String) -> (path: String, name: String) {

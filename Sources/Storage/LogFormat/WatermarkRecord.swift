@@ -19,7 +19,8 @@ package import LogBuffers
 ///         64   16  last entry: term, index
 ///         80   16  commit hint: term, index
 ///         96    8  manifest edit number
-///        104       zero up to 4096
+///        104    1  1 if the member was reported to be removed
+///        105       zero up to 4096
 package struct WatermarkRecord: Hashable, Sendable {
   static let magic: UInt64 = 0x014B_5241_4D57_4C52  // "RLWMARK\u{1}"
 
@@ -45,6 +46,8 @@ package struct WatermarkRecord: Hashable, Sendable {
   package var memberCount: UInt32 = 0
   /// The last edit that was durable in both manifest copies.
   package var manifestEdit: UInt64 = 0
+  /// Whether a peer has reported this member's removal since a leader last contacted it.
+  package var isRemoved = false
 
   /// Creates a record that claims nothing.
   package init(incarnation: UID) { self.incarnation = incarnation }
@@ -67,6 +70,7 @@ package struct WatermarkRecord: Hashable, Sendable {
     writer.u64(commit.term)
     writer.u64(commit.index)
     writer.u64(manifestEdit)
+    writer.u8(isRemoved ? 1 : 0)
     writer.fill(0, count: Layout.sector - writer.count)
     writer.storeChecksum()
     return writer.finish()
@@ -108,5 +112,6 @@ package struct WatermarkRecord: Hashable, Sendable {
     last = LogPosition(term: try reader.counter(), index: try reader.counter())
     commit = LogPosition(term: try reader.counter(), index: try reader.counter())
     manifestEdit = try reader.counter()
+    isRemoved = try reader.u8() != 0
   }
 }

@@ -49,11 +49,38 @@ public final class POSIXDirectory: StorageDirectory {
     }
     let file = POSIXFile(descriptor: descriptor, path: fullPath, name: name, in: self)
     try requireRegular(descriptor, .open, fullPath)
+    if access == .create { passToOwner(descriptor) }
     return file
+  }
+
+  /// Whether the directory belongs to root.
+  package var belongsToRoot: Bool {
+    var status = stat()
+    return unsafe fstat(descriptor, &status) == 0 && status.st_uid == 0
+  }
+
+  /// Gives a file that root has created to the owner of the directory, as SQLite does, so that a tool
+  /// does not lock out the service.
+  private func passToOwner(_ file: Int32) {
+    var (directory, status) = (stat(), stat())
+    guard geteuid() == 0, unsafe fstat(descriptor, &directory) == 0, directory.st_uid != 0,
+      unsafe fstat(file, &status) == 0,
+      // The owner could have linked another user's file into the directory.
+      status.st_mode & S_IFMT == S_IFDIR || status.st_nlink == 1 && status.st_size == 0
+    else { return }
+    // This fails only where root has no privileges.
+    _ = fchown(file, directory.st_uid, directory.st_gid)
   }
 
   /// Returns the directory's entries sorted by name, excluding `.` and `..`.
   public func list() throws(StorageError) -> [FileInfo] {
+    var files: [FileInfo] = []
+    try forEachFile { files.append($0) }
+    return files.sorted { $0.name < $1.name }
+  }
+
+  /// Visits the entries of a directory that may be too large for `list`, in any order.
+  package func forEachFile(_ visit: (FileInfo) -> Void) throws(StorageError) {
     // `fdopendir` takes ownership of its descriptor, so open a separate one.
     let copy = try retrying(.list, path) {
       unsafe openat(descriptor, ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
@@ -64,7 +91,6 @@ public final class POSIXDirectory: StorageDirectory {
       throw StorageError(.list, path: path, errno: code)
     }
     defer { unsafe closedir(stream) }
-    var files: [FileInfo] = []
     while true {
       setErrno(0)
       guard let entry = unsafe readdir(stream) else {
@@ -75,9 +101,8 @@ public final class POSIXDirectory: StorageDirectory {
       let file = unsafe withUnsafePointer(to: &entry.pointee.d_name) { tuple in
         unsafe tuple.withMemoryRebound(to: CChar.self, capacity: 256) { unsafe info($0) }
       }
-      if let file, file.name != ".", file.name != ".." { files.append(file) }
+      if let file, file.name != ".", file.name != ".." { visit(file) }
     }
-    return files.sorted { $0.name < $1.name }
   }
 
   /// Returns the metadata of a directory entry, or `nil` if it was deleted after being listed.
@@ -117,10 +142,15 @@ public final class POSIXDirectory: StorageDirectory {
 
   /// Creates a subdirectory unless the name already exists.
   public func makeDirectory(_ name: String) throws(StorageError) {
+    try makeDirectory(name, mode: 0o755)
+  }
+
+  private func makeDirectory(_ name: String, mode: mode_t) throws(StorageError) {
     do {
-      _ = try retrying(.makeDirectory, "\(path)/\(name)") {
-        unsafe mkdirat(descriptor, name, 0o755)
-      }
+      _ = try retrying(.makeDirectory, "\(path)/\(name)") { unsafe mkdirat(descriptor, name, mode) }
+      let created = unsafe openat(descriptor, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW)
+      passToOwner(created)
+      _ = close(created)
     } catch  where error.errno == .fileExists {
     }
   }
@@ -163,11 +193,10 @@ public final class POSIXDirectory: StorageDirectory {
     let prefix = FilePath(path).removingLastComponent().string
     let parent = prefix.isEmpty ? "." : prefix
     if parent != path { try makeDirectories(parent) }
-    do {
-      _ = try retrying(.makeDirectory, path) { unsafe mkdir(path, isPrivate ? 0o700 : 0o755) }
-    } catch  where error.errno == .fileExists {
-    }
-    try syncDirectory(parent)
+    let directory = try POSIXDirectory(path: parent)
+    let name = FilePath(path).lastComponent?.string ?? path
+    try directory.makeDirectory(name, mode: isPrivate ? 0o700 : 0o755)
+    try directory.sync(nil)
   }
 
   /// Acquires the writer lock by locking both the directory and its `LOCK` file.
@@ -186,6 +215,7 @@ public final class POSIXDirectory: StorageDirectory {
     }
     lock.adopt(file)
     try requireRegular(file, .lock, fullPath)
+    passToOwner(file)
     guard raftlog_try_lock(file) == 0 else { throw Self.lockFailure(fullPath) }
     return lock
   }

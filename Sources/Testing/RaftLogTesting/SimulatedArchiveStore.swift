@@ -30,6 +30,10 @@ package final class SimulatedArchiveStore: ArchiveStore {
 
   package func list() throws -> [String: Int] { try request { $0.mapValues(\.count) } }
 
+  package func list(_ visit: (String, Int) throws -> Void) throws {
+    for (name, size) in try list().sorted(by: <) { try visit(name, size) }
+  }
+
   package func delete(_ name: String) throws { try request { $0[name] = nil } }
 
   /// Concatenates the chunks of an object.

@@ -98,7 +98,7 @@ extension TestCluster {
   }
 
   /// Like `run`, for code that waits only for the cluster.
-  private func wait<Value: Sendable>(_ body: @escaping @Sendable () async throws -> Value) throws
+  package func wait<Value: Sendable>(_ body: @escaping @Sendable () async throws -> Value) throws
     -> Value
   {
     let (task, promise) = startPolled(body)

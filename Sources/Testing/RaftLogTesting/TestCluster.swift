@@ -30,7 +30,7 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   /// The seed with which the cluster was created.
   public let seed: UInt64
   package let tasks: SimulatedTasks
-  let world: SimulatedWorld
+  package let world: SimulatedWorld
   /// The faults that `runWithFaults` has injected.
   var faultLog: [String] = []
   var outputs: OutputComparison { machines.outputs }

@@ -1,6 +1,5 @@
 """Backups of standalone logs, and the errors of `raftlog backup` and `raftlog restore`."""
 
-import os
 import shutil
 from pathlib import Path
 
@@ -52,30 +51,70 @@ def test_backups_are_incremental_and_any_index_can_be_restored(source):
     assert not Path("new").exists()
 
 
-def test_entries_that_differ_only_in_their_times_start_a_history(source):
-    raftlog("truncate", "--data", source, "--after", 7)
-    source.append(LINES[7:])
-    assert "new history" in backup(source).stdout
-    restore()
-    assert Log("restored").read("--json").records == source.read("--json").records
+def histories():
+    records = walinspect("ls", "--json", "archive").records
+    return [record["history"] for record in records if record["type"] == "history"]
 
 
-def test_truncation_starts_a_history_even_if_the_last_entry_is_the_same(source):
-    (old,) = os.listdir("archive")
-    raftlog("truncate", "--data", source, "--after", 7)
-    source.append(["other", LINES[-1]])
-    assert "new history" in backup(source).stdout
-    assert "--history" in restore().stderr
-    assert Log("restored").read().stdout == source.read().stdout
+@pytest.mark.parametrize("kept", [0, 6, 7])
+@pytest.mark.parametrize("appends", [False, True])
+def test_truncation_is_a_fork_until_one_side_is_abandoned(source, kept, appends):
+    (old,) = histories()
+    raftlog("truncate", "--data", source, "--after", kept)
+    source.append(LINES[kept:] if appends else [])
+    assert old in backup(source, status=Exit.INCOMPATIBLE).stderr
+    (new,) = set(histories()) - {old}
+    assert new in restore(status=Exit.INCOMPATIBLE).stderr
+    assert new in walinspect("verify", "archive", status=Exit.INCOMPATIBLE).stdout
+    walinspect("verify", "archive", "--history", old)
+    assert "is the history of" in backup(source, "--abandon", new, status=Exit.INCOMPATIBLE).stderr
+    backup(source, "--abandon", old)
+    for name in "first", "second":
+        restore(data=name)
+        assert Log(name).read("--json").records == source.read("--json").records
+        source.append([name])
+        backup(source)
     restore("--history", old, data="old")
-    assert "line 8" in Log("old").read().stdout
+    assert "line 9" in Log("old").read().stdout
+
+
+def test_restore_to_a_time_undoes_a_later_trim(source):
+    expected = source.read("--json", "--to", 6).records
+    raftlog("trim", "--data", source, "--through", 4)
+    backup(source)
+    restore("--to-time", expected[-1]["time"])
+    assert Log("restored").read("--json").records == expected
+
+
+def test_trim_of_a_copy_takes_nothing_from_the_original(source):
+    shutil.copytree(source.path, "copy")
+    raftlog("trim", "--data", "copy", "--through", 8)
+    backup("copy")
+    source.append(["later"])
+    backup(source, "--retention", "1ms")
+    restore()
+    assert Log("restored").read().stdout == source.read().stdout
+
+
+def test_backup_of_a_copy_does_not_end_a_fork(source):
+    shutil.copytree(source.path, "copy")
+    raftlog("truncate", "--data", source, "--after", 6)
+    for log in source, "copy", source:
+        backup(log, status=Exit.INCOMPATIBLE)
+
+
+def test_backup_replaces_a_corrupt_object_that_it_needs(source):
+    entry_objects()[1].write_bytes(b"x")
+    backup(source)
+    walinspect("verify", "archive")
 
 
 def test_retention_deletes_only_what_the_newest_base_does_not_need(source):
     raftlog("trim", "--data", source, "--through", 4)
-    backup(source)
-    assert "restore points: 4-9" in backup(source, "--retention", "1ms").stdout
-    assert len(entry_objects()) == 2
+    assert "restore points: 0-9" in backup(source, "--retention", "1ms").stdout
+    source.append(["later"])
+    assert "restore points: 4-10" in backup(source, "--retention", "1ms").stdout
+    assert len(entry_objects()) == 3
     restore()
     assert Log("restored").read().stdout == source.read().stdout
 

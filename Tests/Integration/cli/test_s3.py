@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import pytest
 
+from harness.archive import with_time
 from harness.certificates import Authority
 from harness.cluster import HOST, client_addresses, free_port
 from harness.faults import wrong_clock
@@ -112,12 +113,13 @@ def test_backup_restore_and_pruning(minio, source):
     other.append(["x"])
     backup(other, to=f"{URL}2/")
     assert "another cluster or log" in backup(other, status=Exit.INCOMPATIBLE).stderr
-    before = minio.objects()
+    before = [key for key in minio.objects() if "/epoch-" not in key]
     source.append(["more"])
     backup(source)
     raftlog("trim", "--data", source, "--through", 9)
     backup(source)
-    assert "restore points: 9-10" in backup(source, "--retention", "1ms").stdout
+    source.append(["last"])
+    assert "restore points: 9-11" in backup(source, "--retention", "1ms").stdout
     assert [key.split("/")[1] for key in minio.objects() if key in before] == ["archive2"] * 2
     assert "verdict: clean" in walinspect("verify", URL).stdout
     assert "entry 10:" in walinspect("dump", URL).stdout
@@ -129,7 +131,7 @@ def test_node_prunes_its_archive(minio, cluster):
     arguments = ["--archive-every=100ms", "--archive-retention=1s", "--snapshot-entries=10"]
     node = cluster.start("--archive", URL, *arguments, "--keep-entries=1", size=1)[1]
     cluster.wait_until(lambda: any("/entries-" in key for key in minio.objects()), "an upload")
-    oldest = minio.objects().keys()
+    oldest = {key for key in minio.objects() if "/epoch-" not in key}
     cluster.wait_until(
         lambda: node.call("INCR", "key") and oldest.isdisjoint(minio.objects()), "they are pruned"
     )
@@ -140,9 +142,9 @@ def test_node_prunes_its_archive(minio, cluster):
 def test_listing_of_more_than_one_page(proxy, minio, source):
     backup(source)
     (start,) = (key for key in minio.objects() if "/start-" in key)
-    fields = start.split("-")
+    prefix, name = start.split("/log-")
     for time in range(1, 1101):
-        minio.request("PUT", "-".join([*fields[:-2], str(time), fields[-1]]))
+        minio.request("PUT", f"{prefix}/{with_time(f'log-{name}', time)}")
     records = walinspect("ls", "--json", URL).records
     assert len({record["file"] for record in records if record["type"] == "object"}) == 1102
     assert any("continuation-token=" in request.target for request in proxy.requests)

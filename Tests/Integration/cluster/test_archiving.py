@@ -33,8 +33,8 @@ def test_archive_catches_up_after_an_outage_and_a_failover(cluster, store):
         cluster.retry_on_election(lambda: cluster.leader().fill(100, keys=10, value_bytes=100))
         cluster.wait_until(lambda: cluster.leader().metric("raftlog_archive_failing"), "a failure")
         cluster.wait_until(lambda: cluster.leader().metric("raftlog_archive_lag_seconds"), "lag")
-        table = raftlog("status", "--at", client_addresses(cluster), status=None).stdout
-        assert "cannot archive: " in table
+        table = raftlog("status", "--at", client_addresses(cluster), status=None)
+        assert "cannot archive: " in table.stdout and table.status != Exit.OK
         archive = json.loads(cluster.leader().get("/status")[1])["archive"]
         assert archive["error"] and archive["lagEntries"] >= 100
         old = cluster.leader()

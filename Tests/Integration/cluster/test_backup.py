@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from harness.cluster import client_addresses, free_port
 from harness.log import Log
 from harness.process import REPOSITORY, Exit, raftlog, run, spawn, walinspect
 
@@ -22,7 +23,9 @@ class Guide:
 
     def __init__(self):
         text = (REPOSITORY / "Docs/Guides/Backup.md").read_text("utf-8")
-        text = re.sub(r"(?s)\n## (Continuous archiving|Archives in S3).*?(?=\n## )", "", text)
+        text = re.sub(
+            r"(?s)\n## (Prove that|Continuous archiving|Archives in S3).*?(?=\n## )", "", text
+        )
         blocks = "".join(re.findall(r"(?s)```sh\n(.*?)```", text)).replace("\\\n", "")
         self.commands = [line.strip() for line in blocks.splitlines() if line.strip()]
 
@@ -129,6 +132,54 @@ def restore(node, *arguments, data="restored", archive="archive"):
     node.cluster.wait_until_ready()
 
 
+@pytest.mark.needs("redis-cli")
+def test_drill_proves_that_a_backup_restores(cluster, store):
+    node = cluster.start()[2]
+    cluster.retry_on_election(lambda: cluster.leader().call("MSET", "a", 1, "b", 2, "c", 3))
+    text = (REPOSITORY / "Docs/Guides/Backup.md").read_text("utf-8")
+    replacements = {
+        "/var/lib/raftlog": node.log,
+        "/mnt/backup/raftlog": store.url("archive"),
+        "10.0.0.1:6379": client_addresses(cluster),
+        "6400": free_port(),
+    }
+    script = re.search(r"(?s)```sh\n(.*?)```", text)[1]
+    script = re.sub("|".join(replacements), lambda match: str(replacements[match[0]]), script)
+    result = run("bash", "-ec", script)
+    assert result.stdout.endswith("\n3\n") and "warning: keys" in result.stderr
+
+
+def test_restore_on_every_host_gives_no_second_cluster(cluster):
+    leader = cluster.start().leader()
+    raftlog("backup", "--data", leader.log, "--to", "archive")
+    raftlog("restore", "--from", "archive", "--data", "new")
+    options = ["--id=1", "--data=new", f"--client=127.0.0.1:{free_port()}"]
+    own = f"--peers=1=127.0.0.1:{free_port()}"
+    for others in [f"{own},{cluster[2].member}"], [own, "--join", leader.peer_address]:
+        assert "only one node" in raftlog("serve", *options, *others, status=Exit.USAGE).stderr
+    other = next(node for node in cluster if node is not leader)
+    other.stop()
+    other.log = Log(Path("other").absolute())
+    raftlog("restore", "--from", "archive", "--data", other.log, "--id", other.id)
+    other.start(peers=[other])
+    cluster.wait_until(lambda: other.try_call("SET", "key", 1), "the restored node runs")
+    status = raftlog("status", "--at", client_addresses(cluster), status=Exit.INCOMPATIBLE)
+    assert "different clusters" in status.stdout
+    arguments = ["--data", leader.log, "--to", "archive", "--at", other.client_address]
+    assert "belongs to" in raftlog("backup", *arguments, status=Exit.INCOMPATIBLE).stderr
+
+
+def test_backup_of_a_stale_member_fails_if_the_cluster_is_asked(cluster):
+    stale = cluster.start()[1]
+    wait_for_commit_hint(stale)
+    stale.stop()
+    cluster.retry_on_election(lambda: cluster.leader().call("SET", "key", 1))
+    arguments = ["backup", "--data", stale.log, "--to", "archive"]
+    assert "The last entry is from" in raftlog(*arguments).stdout
+    result = raftlog(*arguments, "--at", client_addresses(cluster), status=Exit.FILE_MISSING)
+    assert "lacks the committed" in result.stderr
+
+
 @pytest.mark.extended
 def test_disaster_recovery_drill_from_the_guide(cluster):
     guide = Guide()
@@ -171,7 +222,9 @@ def test_disaster_recovery_drill_from_the_guide(cluster):
     cluster.stop_and_verify()
 
     first.log = Log("by-time")
-    assert f"through index {index} " in run(*adapt(guide.next(), first, time=time)).stdout
+    time = datetime.fromisoformat(time.replace("Z", "+00:00")) - timedelta(milliseconds=1)
+    result = run(*adapt(guide.next(), first, time=time.isoformat(timespec="milliseconds")))
+    assert f"through index {int(index) - 1} " in result.stdout
     assert guide.commands == []
 
 
@@ -269,7 +322,8 @@ def test_backup_excludes_uncommitted_entries(cluster):
             node.kill()
     threading.Thread(target=leader.try_call, args=("SET", "uncommitted", 1), daemon=True).start()
     cluster.wait_until(lambda: leader.status()["durable"] > applied, "the entry is stored")
-    assert f"index {applied}:" in raftlog("backup", "--data", leader.log, "--to", "archive").stdout
+    result = raftlog("backup", "--data", leader.log, "--to", "archive", status=Exit.FILE_MISSING)
+    assert f"through index {applied} " in result.stderr and "recover-quorum" in result.stderr
     assert "uncommitted" not in walinspect("dump", "archive").stdout
 
 

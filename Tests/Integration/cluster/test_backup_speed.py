@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from harness.archive import with_time
 from harness.cluster import Cluster
 from harness.process import run
 from harness.resp import Connection, encode
@@ -75,6 +76,24 @@ def test_backup_and_restore_of_5_gb_against_a_synced_copy(cluster, scratch, roun
         shutil.rmtree(archive)
     assert min([report(name, values) for name, values in ratios.items()]) >= 0.5
     assert memory < 100 * 10**6
+
+
+@pytest.mark.needs("time")
+def test_memory_to_list_and_prune_200_000_objects(log, scratch):
+    archive = scratch / "archive"
+    backup = ["raftlog", "backup", "--data", log, "--to", archive]
+    log.append(["first"])
+    run(*backup)
+    (file,) = archive.glob("*/entries-*")
+    for milliseconds in range(200_000):
+        (archive / with_time(str(file.relative_to(archive)), milliseconds)).touch()
+    run("raftlog", "trim", "--data", log, "--through", 1)
+    for command in ["walinspect", "ls", archive], backup, [*backup, "--retention=1ms"]:
+        log.append(["more"])
+        seconds, peak = measure(log.path, *command)
+        print(f"{command[1]}: {seconds} s and {peak // 10**6} MB")
+        assert peak < 64 * 10**6
+    assert len(list(archive.glob("*/*"))) < 20
 
 
 @pytest.mark.parametrize(("record_bytes", "size"), [(100, 50 * 10**6), (4096, 500 * 10**6)])

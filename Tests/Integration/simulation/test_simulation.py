@@ -44,6 +44,10 @@ def test_runtime_on_small_disks():
     simulate("runtime", "--seeds=1-200", "--small-disks")
 
 
+def test_backups(seeds, scale):
+    simulate("backups", seeds(scale(300, extended=5000)), "--require-coverage")
+
+
 def test_runtime_is_reproducible_across_processes(seeds):
     def trace_hash(threads):
         report = simulate("runtime", seeds(40), "--threads", threads).stdout

@@ -11,14 +11,14 @@ import SimulatedIO
 /// After every change of the store, these conditions must hold:
 /// - Every object is intact and agrees with the committed entries.
 /// - Every restore point has a base, the range that the base retains and the entries after it.
-/// - A restore point disappears only if a later entry was committed before the retention period.
+/// - A restore point disappears only if the next entry's time is before the retention period.
 final class ArchiveOracle: @unchecked Sendable {
   let store = SimulatedArchiveStore()
   private(set) var restorePoints: [ClosedRange<LogIndex>] = []
   private let oracle: RuntimeOracle
   private let retention: Duration?
-  /// The committed entries, and the time in nanoseconds at which a node first applied each.
-  private var committed: [LogIndex: (entry: Entry, time: UInt64)] = [:]
+  /// The committed entries.
+  private var committed: [LogIndex: Entry] = [:]
   /// The entries that the archive has ever had. Some may not have been applied yet.
   private var archived: [LogIndex: Entry] = [:]
   /// The indices of the entries that were read from each object, by name.
@@ -39,7 +39,7 @@ final class ArchiveOracle: @unchecked Sendable {
       for stored in batches {
         for entry in try stored.batch.entries(in: stored.indices)
         where committed[entry.index] == nil {
-          committed[entry.index] = (entry, oracle.world.now)
+          committed[entry.index] = entry
           if let other = archived[entry.index] { compare(other, with: entry) }
         }
       }
@@ -48,7 +48,9 @@ final class ArchiveOracle: @unchecked Sendable {
 
   func storeDidChange() {
     checking {
-      guard let catalog = try archive.catalogs().first else { return compare(points: []) }
+      let catalogs = try archive.catalogs()
+      if catalogs.count > 1 { oracle.recordViolation("the archive has a fork: \(catalogs)") }
+      guard let catalog = catalogs.first else { return compare(points: []) }
       var present = RangeSet<LogIndex>()
       for object in catalog.objects {
         let indices = try contents[object.name] ?? read(object)
@@ -90,12 +92,12 @@ final class ArchiveOracle: @unchecked Sendable {
   {
     var restore = Restore(from: archive, catalog: catalog)
     restore.index = index
-    _ = try restore.write(in: SimulatedDisk(), seed: index)
+    _ = try restore.run(seed: index) { try $0(SimulatedDisk()) }
     var next = base.previous.index + 1
     guard next <= index else { return }
     try archive.read(next...index, in: catalog) { entries in
       for entry in entries {
-        compare(entry, with: committed[next]?.entry)
+        compare(entry, with: committed[next])
         next += 1
       }
       return true
@@ -111,7 +113,7 @@ final class ArchiveOracle: @unchecked Sendable {
       // No entry corresponds to the snapshot of a sole founder.
       let founding = NodeOpener.foundingPosition
       let term =
-        committed[object.last.index]?.entry.term
+        committed[object.last.index]?.term
         ?? (object.last.index == founding.index ? founding.term : 0)
       if boundary?.index ?? 0 != object.previous.index || term != object.last.term {
         oracle.recordViolation("the archived base \(object.name) is not a committed state")
@@ -119,12 +121,9 @@ final class ArchiveOracle: @unchecked Sendable {
       return 0..<0
     }
     let indices = object.previous.index + 1...object.last.index
-    try archive.read(indices, in: ArchiveCatalog(history: object.history, objects: [object])) {
-      for entry in $0 {
-        compare(entry, with: committed[entry.index]?.entry ?? archived[entry.index] ?? entry)
-        archived[entry.index] = entry
-      }
-      return true
+    for entry in try archive.batches(of: object).flatMap({ try $0.entries() }) {
+      compare(entry, with: committed[entry.index] ?? archived[entry.index] ?? entry)
+      archived[entry.index] = entry
     }
     return Range(indices)
   }
@@ -139,10 +138,11 @@ final class ArchiveOracle: @unchecked Sendable {
     guard let lost = previous.subtracting(RangeSet(points.map { Range($0) })).ranges.last else {
       return
     }
-    // One leader prunes by the times of another, which are rounded to milliseconds.
-    let clockError = Duration.milliseconds(oracle.leaderClockErrors.count)
+    // The log's time follows the clocks, and each change of leader can round it up.
+    let error = oracle.clockErrorRange.upperBound + oracle.leaders.count
+    let now = SimulatedHost.wallClockStart + Int(oracle.world.now / 1_000_000) + error
     if let retention, let time = committed[lost.upperBound]?.time,
-      .nanoseconds(oracle.world.now - time) + clockError >= retention,
+      time + retention <= LogTime(milliseconds: UInt64(now)),
       points.last?.upperBound ?? 0 >= lost.upperBound
     {
       return oracle.count(.archivePruning)

@@ -31,12 +31,12 @@ final class ArchiveSimulation: @unchecked Sendable {
       return try store.get(name, range: range)
     }
 
-    func list() throws -> [String: Int] {
+    func list(_ visit: (String, Int) throws -> Void) throws {
       simulation.hangSometimes(node)
       try simulation.failSometimes()
       var objects = try store.list()
       if simulation.injectsFault(), let name = simulation.newestName { objects[name] = nil }
-      return objects
+      for (name, size) in objects.sorted(by: <) { try visit(name, size) }
     }
 
     func delete(_ name: String) throws {

@@ -44,11 +44,6 @@ final class RuntimeOracle: @unchecked Sendable {
   var departingNodes: Set<NodeID> = []
   /// The error of each node's wall clock in milliseconds, if the workload has set one.
   var clockErrors: [NodeID: Int] = [:]
-  /// The errors of the wall clocks of all leaders so far, in milliseconds.
-  var leaderClockErrors: ClosedRange<Int> {
-    let errors = leaders.values.map { clockErrors[$0] ?? 0 }
-    return (errors.min() ?? 0)...(errors.max() ?? 0)
-  }
   /// The errors that the log's time can inherit from any of the clocks, in milliseconds.
   var clockErrorRange: ClosedRange<Int> {
     min(clockErrors.values.min() ?? 0, 0)...max(clockErrors.values.max() ?? 0, 0)

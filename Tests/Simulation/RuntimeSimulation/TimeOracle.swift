@@ -24,9 +24,8 @@ final class TimeOracle: @unchecked Sendable {
   init(_ plan: RuntimePlan, _ oracle: RuntimeOracle, seed: UInt64) {
     (self.oracle, random) = (oracle, SplitMix64(seed: seed))
     errorChoices = random.pick([[0, 30], [0, 30, -30], [30], [-30]]).map { $0 * Self.day }
-    // The archive uses the leader's own clock. A change of the members can turn a minority into a
-    // majority.
-    guard !plan.archives, !plan.kinds.contains(.changeMembers) else { return }
+    // A change of the members can turn a minority into a majority.
+    guard !plan.kinds.contains(.changeMembers) else { return }
     let first = random.next(below: plan.nodes)
     for i in 0..<(plan.nodes - 1) / 2 {
       wrongClocks[NodeID((first + i) % plan.nodes + 1)] = random.pick(errorChoices)

@@ -147,20 +147,30 @@ import Testing
     for base in bases { try store.put(base.name, size: 0) { nil } }
     cluster.advance(by: .seconds(6))
     #expect(try await restorePoints == [0...commit(cluster)] && !bases.isEmpty)
-    #expect(try await archiveStatus(cluster).error?.contains("cannot prune") == true)
+    #expect(try await archiveStatus(cluster).error?.contains("is corrupt") == true)
   }
 
-  @Test func archivingResumesWhenAnObjectAheadOfTheLogIsDeleted() async throws {
-    let cluster = try cluster(nodes: 1) { $0.archive?.retention = .seconds(4) }
-    let archive = Archive(store: store)
-    let stray = try archive.put(
-      [Entry(index: 999, term: 1, payload: [1])], in: await archive.catalog().history, time: 1)
-    cluster.advance(by: .seconds(1))
-    try cluster.perform(Blobs.set(0))
-    #expect(try await archiveStatus(cluster).error?.contains("entry 999") == true)
-    try store.delete(stray.name)
+  @Test func historyContinuesAfterAnOutageOfMoreTermsThanTheLogRemembers() async throws {
+    let cluster = try cluster(nodes: 1)
+    store.isAvailable = false
+    for _ in 0...EpochHistory.countMax {
+      try cluster.restart(1)
+      try cluster.perform(Blobs.set(0, bytes: 8))
+    }
+    store.isAvailable = true
     cluster.advance(by: .seconds(1))
     #expect(try await restorePoints == [0...commit(cluster)])
+    #expect(try await archiveStatus(cluster).error == nil)
+  }
+
+  @Test func hungStoreIsReportedAsFailing() async throws {
+    let cluster = try cluster(nodes: 1)
+    cluster.host(of: 1).stall(.archive, until: 40_000_000_000)
+    try cluster.perform(Blobs.set(0, bytes: 8))
+    cluster.advance(by: .seconds(35))
+    #expect(try await archiveStatus(cluster).error?.contains("not responded") == true)
+    cluster.advance(by: .seconds(10))
+    #expect(try await archiveStatus(cluster).error == nil)
   }
 
   @Test func anotherClustersArchiveIsNotModified() async throws {
@@ -173,22 +183,25 @@ import Testing
     #expect(try store.list() == objects)
   }
 
-  @Test func logThatWasRolledBackDoesNotContinueTheArchive() async throws {
+  @Test func logThatWasRolledBackReportsAForkUntilTheOtherSideIsAbandoned() async throws {
     let cluster = try cluster(nodes: 1)
     let copy = cluster[diskOf: 1].afterProcessCrash()
     for _ in 0..<2 { try cluster.perform(Blobs.set(0, bytes: 8)) }
     cluster.advance(by: .seconds(1))
-    let objects = try store.list()
+    let archive = Archive(store: store)
+    let old = try await archive.catalog()
     cluster.kill(1)
     cluster[diskOf: 1] = copy
     try cluster.restart(1)
     for _ in 0..<5 { try cluster.perform(Blobs.set(1, bytes: 8)) }
     cluster.advance(by: .seconds(1))
     #expect(try await archiveStatus(cluster).error?.contains("rolled back") == true)
-    let error = #expect(throws: ArchiveError.self) {
-      try Archive(store: store).backUp(directory: cluster[diskOf: 1].afterProcessCrash())
-    }
-    #expect(error?.code == .foreign)
-    #expect(try store.list() == objects)
+    let error = await #expect(throws: ArchiveError.self) { try await archive.verify() }
+    #expect(error?.code == .forked)
+    try await archive.abandon(old.history)
+    cluster.advance(by: .seconds(6))
+    #expect(try await archiveStatus(cluster).error == nil)
+    #expect(try await archive.verify().restorePoints == [0...commit(cluster)])
+    #expect(try await archive.verify(old.history).restorePoints == old.restorePoints)
   }
 }

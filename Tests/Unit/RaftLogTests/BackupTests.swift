@@ -1,6 +1,8 @@
 import Dispatch
 import LogBuffers
+import LogFormat
 import RaftLog
+import RaftLogTesting
 import TestSupport
 import Testing
 
@@ -82,63 +84,75 @@ import Testing
     #expect(try await SegmentedLog.withLog(at: path) { $0.durableIndex } == 96)
   }
 
-  private static let history = ArchiveHistory(group: UID(high: 1, low: 2))
-
-  private func object(
-    _ kind: ArchiveObject.Kind, _ previous: LogIndex, _ last: LogIndex, time: UInt64 = 0
-  ) throws -> ArchiveObject {
-    func padded(_ index: LogIndex) -> String {
-      String((String(repeating: "0", count: 20) + "\(index)").suffix(20))
+  @Test func runningNodeBacksUpItsLastWrite() async throws {
+    let (node, archive) = (Sum.node(.forTests(dataDirectory)), try Archive(url: location))
+    try await node.withRunning {
+      _ = try await node.perform(7)
+      try await node.backUp(to: archive)
     }
-    let name = "\(Self.history)/\(kind)-\(padded(previous))-\(padded(last))-0-1-\(time)-00000000"
-    return try #require(ArchiveObject(name: name, size: 0))
+    try await Restore(from: archive, catalog: archive.verify()).run(dataDirectory: newDirectory)
+    let restored = Sum.node(.forTests(newDirectory))
+    #expect(try await restored.withRunning { try await restored.perform(1) } == 8)
   }
 
-  @Test(arguments: [
-    "start-00000000000000000009-00000000000000000009-1-1-1-00000000",
-    "entries-00000000000000000001-00000000000000000002-0-4611686018427387903-1-00000000",
-  ])
-  func implausibleNameIsIgnored(name: String) {
-    #expect(ArchiveObject(name: "\(Self.history)/\(name)", size: 0) == nil)
-  }
-
-  @Test func restorePointNeedsTheRetainedRange() throws {
-    var catalog = ArchiveCatalog(
-      history: Self.history,
-      objects: try [
-        object(.snapshot, 0, 0), object(.entries, 0, 10), object(.snapshot, 15, 30),
-        object(.entries, 20, 40),
-      ])
-    #expect(catalog.restorePoints == [0...10] && catalog.gaps == [11...40])
-    catalog.insert(try object(.entries, 15, 25))
-    #expect(catalog.restorePoints == [0...10, 30...40] && catalog.nearestPoint(to: 29) == 10)
-  }
-
-  @Test func pruningKeepsRetainedEntriesAndDuplicatesAndDeletesSnapshotsFirst() throws {
-    let pruned = try [object(.snapshot, 0, 12, time: 1), object(.entries, 0, 10)]
-    let kept = try [
-      object(.entries, 10, 20), object(.entries, 10, 20, time: 1), object(.entries, 20, 40),
-      object(.snapshot, 15, 30, time: 5), object(.snapshot, 35, 35, time: 9),
-      // This snapshot is old enough, but its retained entries are missing.
-      object(.snapshot, 38, 50, time: 6),
-    ]
-    let catalog = ArchiveCatalog(history: Self.history, objects: kept + pruned)
-    #expect(catalog.prunable(before: 8) == pruned)
-    #expect(catalog.prunable(before: 4).isEmpty)
-  }
-
-  @Test func timeIsResolvedByTimestampsAndNeverAcrossAGap() throws {
+  @Test(arguments: [1, 70]) func trimmedLogKeepsItsHistory(opens: Int) async throws {
     let archive = try Archive(url: location)
-    for indices in [LogIndex(1)...3, 7...9] {
-      let entries = indices.map { Entry(index: $0, term: 1, payload: [UInt8($0 * 10)]) }
-      _ = try archive.put(entries, in: Self.history, time: indices.upperBound * 10 + 1)
+    for count in [0, 1, opens, 0] {
+      for _ in 0..<count {
+        try await SegmentedLog.withLog(at: dataDirectory) { _ = try await $0.append("a".utf8) }
+      }
+      try await SegmentedLog.withLog(at: dataDirectory) { log in
+        if opens == 1, count > 0 { try await log.trim(before: log.durableIndex + 1) }
+        try await archive.backUp(dataDirectory: dataDirectory)
+      }
     }
-    let catalog = try archive.catalog()
-    func index(at time: UInt64) -> LogIndex? {
-      try? archive.index(at: time, in: catalog) { UInt64($0.payload[0]) }
+    #expect(try await archive.catalogs().map(\.lastIndex) == [LogIndex(opens + 1)])
+  }
+
+  // MARK: Archives of given entries
+
+  private let store = SimulatedArchiveStore()
+
+  /// Archives each list of times as one object, unless it is in `skipping`, with a start after it.
+  private func write(_ objects: [[UInt64]], skipping: Int? = nil) throws -> ArchiveWriter {
+    var writer = try ArchiveWriter(
+      Archive(store: store), group: UID(high: 1, low: 2), isCluster: false)
+    var (epochs, last) = (EpochHistory(), LogIndex(0))
+    epochs.begin(1 << 40, at: 1)
+    for (number, times) in objects.enumerated() {
+      let entries = zip((last + 1)..., times).map {
+        Entry(index: $0, term: 0, time: LogTime(milliseconds: $1), payload: [1])
+      }
+      let boundary = LogPosition(index: last)
+      last += LogIndex(times.count)
+      guard number != skipping else { continue }
+      try writer.follow(epochs, through: last) { _ in nil }
+      try writer.append(entries)
+      try writer.flush()
+      try writer.put(writer.start(after: boundary, at: entries.last!.time), from: nil)
     }
-    let expected: [LogIndex?] = [nil, 2, 2, nil, 7, nil]
-    #expect([9, 20, 29, 50, 75, 92].map(index) == expected)
-    #expect(try archive.index(at: 75, in: catalog) == 3)
+    return writer
+  }
+
+  @Test func timeNeedsTheNextEntryAndNoLaterCorrection() throws {
+    let times: [[UInt64]] = [[10, 20, 30], [40], [50, 60, 90], [70, 100]]
+    let catalog = try write(times, skipping: 1).catalog
+    let indices = [9, 20, 29, 35, 55, 65, 75, 95, 100].map {
+      try? Archive(store: store).index(at: LogTime(milliseconds: $0), in: catalog)
+    }
+    #expect(indices == [nil, 2, 2, nil, 5, 6, nil, 8, nil])
+  }
+
+  @Test(arguments: [(19, 0), (25, 1), (35, 1), (55, 3), (99, 4)] as [(UInt64, LogIndex)])
+  func pruningStopsAtTheFirstEntryWithinTheRetention(limit: UInt64, first: LogIndex) throws {
+    var writer = try write([[10], [20], [50], [30], [60]])
+    try writer.prune(before: LogTime(milliseconds: limit))
+    #expect(try Archive(store: store).catalog().restorePoints == [first...5])
+  }
+
+  @Test func renamedObjectIsIgnored() throws {
+    let name = try #require(write([[12345]]).catalog.objects.last).name
+    #expect(ArchiveObject(name: name, size: 0) != nil)
+    #expect(ArchiveObject(name: name.replacing("-12345-", with: "-12344-"), size: 0) == nil)
   }
 }

@@ -90,11 +90,11 @@ import Testing
     defer { withExtendedLifetime(scratch) {} }
     let archive = try Archive(url: scratch.path)
     var restore = Restore(
-      from: archive, catalog: try archive.backUp(directory: makeDisk("a")).catalog)
+      from: archive, catalog: try BackupJob(makeDisk("a"), to: archive).run().catalog)
     restore.address = try makeCluster("b").address(of: 1)
     restore.clusterName = "b"
     let restored = SimulatedDisk()
-    _ = try restore.write(in: restored, seed: 9)
+    _ = try restore.run(seed: 9) { try $0(restored) }
     #expect(try refusal(of: restored, as: "a")?.code == .foreign)
     #expect(try start(restored, as: "b").perform(1) == 6)
   }

@@ -398,10 +398,10 @@ import Testing
     defer { withExtendedLifetime(scratch) {} }
     let archive = try Archive(url: scratch.path)
     var restore = Restore(
-      from: archive, catalog: try archive.backUp(directory: cluster[diskOf: 1]).catalog)
+      from: archive, catalog: try BackupJob(cluster[diskOf: 1], to: archive).run().catalog)
     restore.address = cluster.address(of: 1)
     let disk = SimulatedDisk()
-    _ = try restore.write(in: disk, seed: 9)
+    _ = try restore.run(seed: 9) { try $0(disk) }
     return disk
   }
 }

@@ -20,7 +20,7 @@ import Testing
     }
 
     func get(_ name: String, range: Range<Int>) -> Bytes? { nil }
-    func list() -> [String: Int] { [:] }
+    func list(_ visit: (String, Int) throws -> Void) {}
     func delete(_ name: String) {}
   }
 

@@ -194,12 +194,12 @@ import Testing
     defer { withExtendedLifetime(scratch) {} }
     let archive = try Archive(url: scratch.path)
     var restore = Restore(
-      from: archive, catalog: try archive.backUp(directory: old[diskOf: 1]).catalog)
+      from: archive, catalog: try BackupJob(old[diskOf: 1], to: archive).run().catalog)
     restore.index -= omitted
     restore.address = old.address(of: 1)
     func restart(_ cluster: Cluster) throws -> Cluster {
       let disk = SimulatedDisk()
-      _ = try restore.write(in: disk, seed: 9)
+      _ = try restore.run(seed: 9) { try $0(disk) }
       cluster[diskOf: 1] = disk
       try cluster.restart(1)
       return cluster
@@ -219,7 +219,7 @@ import Testing
     defer { withExtendedLifetime(scratch) {} }
     let archive = try Archive(url: scratch.path)
     var restore = Restore(
-      from: archive, catalog: try archive.backUp(directory: old[diskOf: 1]).catalog)
+      from: archive, catalog: try BackupJob(old[diskOf: 1], to: archive).run().catalog)
     (restore.index, restore.address) = (index ?? restore.index, old.address(of: 1))
     var databases = database[...]
     let cluster = try Cluster(nodes: 1, seed: 3) {
@@ -227,7 +227,7 @@ import Testing
     }
     cluster.kill(1)
     cluster[diskOf: 1] = SimulatedDisk()
-    _ = try restore.write(in: cluster[diskOf: 1], seed: 9)
+    _ = try restore.run(seed: 9) { try $0(cluster[diskOf: 1]) }
     try cluster.restart(1)
     return cluster
   }

@@ -35,8 +35,7 @@ package struct NewLog: ~Copyable {
   ///   - boundary: The entry after which the log starts.
   ///   - time: The time of the snapshot that the log continues, if there is one.
   ///   - term: The highest known term of the old log.
-  ///   - ancestor: For a quorum recovery, the group ID of the old log and the last entry to copy. A
-  ///     restored cluster inherits no database, because it may differ from the one in the backup.
+  ///   - ancestor: The group ID of the old log or `UID.archive`, and the last entry to copy.
   ///   - node: The only member of the new cluster and its cluster name, or `nil` for a standalone
   ///     log.
   ///   - dataBytes: The approximate size of the entries. The future quota is unknown, so this
@@ -46,7 +45,7 @@ package struct NewLog: ~Copyable {
   ///   - reporter: Receives the recovery findings.
   package init(
     in directory: any StorageDirectory, after boundary: LogPosition, time: LogTime?, term: Term,
-    recovering ancestor: (group: UID, lastIndex: LogIndex)?,
+    recovering ancestor: (group: UID, lastIndex: LogIndex),
     as node: (id: NodeID, address: String, clusterName: ClusterName?)?, dataBytes: Int,
     options: EngineOptions, seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
@@ -54,9 +53,7 @@ package struct NewLog: ~Copyable {
     // The first open creates the reserve. Until then, preallocation may need its space.
     options.reserveBytes = 0
     let incarnation = UID(using: &random)
-    let group =
-      ancestor.map { UID(inheritingFrom: $0.group, through: $0.lastIndex, by: incarnation) }
-      ?? UID(using: &random)
+    let group = UID(inheritingFrom: ancestor.group, through: ancestor.lastIndex, by: incarnation)
     let plan = try LogOpener.open(
       directory, options: options, group: group, incarnation: incarnation,
       clusterName: node?.clusterName, isMember: node != nil,
@@ -140,13 +137,17 @@ package struct NewLog: ~Copyable {
 
   /// Copies a snapshot with the new group ID and configuration, so that joining nodes do not try to
   /// contact the old members. `nextBlock` returns its state.
-  package mutating func copySnapshot(
-    _ name: SnapshotName, configurationIndex: LogIndex, nextBlock: () throws -> Bytes?
-  ) throws {
-    let header = SnapshotHeader(
-      group: group, uid: UID(using: &random), name: name, configurationIndex: configurationIndex,
+  package mutating func copySnapshot(_ source: SnapshotHeader, nextBlock: () throws -> Bytes?)
+    throws
+  {
+    let name = source.name
+    var header = SnapshotHeader(
+      group: group, uid: UID(using: &random), name: name,
+      configurationIndex: source.configurationIndex,
       configuration: try member.map { try Configuration([$0]).encoded } ?? Bytes(),
       boundary: member == nil ? nil : boundary, time: time)
+    // A cluster's epochs are part of its entries. A standalone log starts its own.
+    if member != nil { header.epochs = source.epochs }
     var writer = SnapshotWriter()
     var executor = DiskExecutor(directory: directory)
     try executor.run(writer.begin(header))
@@ -156,4 +157,10 @@ package struct NewLog: ~Copyable {
         .rename(SnapshotWriter.temporaryFileName, to: name.description), .syncDirectory(nil),
       ])
   }
+}
+
+extension UID {
+  /// The ancestor of a restored cluster. It inherits no database of the archived cluster, because
+  /// that may differ from the one in the backup.
+  package static let archive = UID(high: 0x6172_6368_6976_6564, low: 0)
 }

@@ -272,8 +272,7 @@ package struct QuorumRecovery: Sendable {
       try log.close()
       if let source = survivor.snapshot {
         var state = source.stateReader
-        try log.copySnapshot(source.info.name, configurationIndex: source.info.configuration.index)
-        {
+        try log.copySnapshot(source.content.header) {
           try state.next()
         }
       }

@@ -7,10 +7,10 @@ import Raft
 extension Node {
   mutating func jobCompleted(_ job: JobID, _ failure: StepFailure?) {
     guard SnapshotLane.owns(job) else {
-      let segmentCount = engine.manifest.segments.count
+      let segmentCount = engine.segmentCount
       state.engine.completed(job, failure, now: now)
       // A lagging follower can have many segments' worth of queued writes.
-      if engine.manifest.segments.count > segmentCount { space.bytesUntilCheck = 0 }
+      if engine.segmentCount > segmentCount { space.bytesUntilCheck = 0 }
       for warning in state.engine.drainWarnings() {
         state.report(.storageWarning(warning))
         guard let index = state.engine.takeDamagedSegment()?.end?.index else { continue }

@@ -190,6 +190,7 @@ package struct Node: ~Copyable {
     case .segmentScrubbed(let uid, let result):
       perform(repairer.segmentScrubbed(uid, result, &state))
     case .filesScrubbed(let result): perform(repairer.filesScrubbed(result, &state))
+    case .removalReported(let isRemoved): state.engine.setRemoved(isRemoved)
     case .scrub: repairer.scrubAll(state)
     case .readsStalled: step(.readsStalled)
     case .capacityMeasured(let bytes): didMeasure(capacity: bytes)

@@ -52,6 +52,8 @@ package enum NodeEvent: Sendable {
   case captureFailed
   /// The driver has raised `Node.firstPinned` or the index of `Node.archiveHold`.
   case unpinned
+  /// A peer has reported the removal of this node, or a leader has contacted it again.
+  case removalReported(Bool)
   /// The state machine failed to apply an entry or to restore a snapshot.
   case stateMachineFailed(String)
   /// The state machine captured its state at this index. If the node needs the snapshot, it emits

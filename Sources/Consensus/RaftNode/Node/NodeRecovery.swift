@@ -135,16 +135,37 @@ package struct NodeRecovery: Sendable {
     else {
       return false
     }
+    let current = history[(history.lastIndex { $0.index <= hintedCommit } ?? 0)...]
+    return !current.isEmpty && current.allSatisfy(isQuorum)
+  }
+
+  /// The last entry that the directory shows to be committed once it has been synced.
+  ///
+  /// No leader can be elected without the log of a node that is a quorum by itself.
+  package var committedIndex: LogIndex {
+    let known = max(hintedCommit, snapshot?.info.position.index ?? 0)
+    guard let sole = history.lastIndex(where: isQuorum) else { return known }
+    let unknown = unknownConfigurations.ranges.first { $0.upperBound > history[sole].index }
+    let ends = [history[(sole + 1)...].first?.index, unknown?.lowerBound, log.terms.lastIndex + 1]
+    return max(known, ends.compactMap(\.self).min()! - 1)
+  }
+
+  /// The commit hint, if the log has that entry and therefore all earlier ones (Log Matching).
+  package var hintedCommit: LogIndex {
     let hint = log.diagnosis.evidence.watermark.record?.commit ?? LogPosition()
-    let commit = log.terms.contains(hint) ? hint.index : 0
-    let history = [snapshot?.info.configuration].compactMap(\.self) + configurations
-    let current = history[(history.lastIndex { $0.index <= commit } ?? 0)...].map(\.configuration)
-    return !current.isEmpty
-      && current.allSatisfy { configuration in
-        configuration.quorum.voteResult {
-          configuration[$0]?.incarnation == log.vote.incarnation ? true : nil
-        } == .won
-      }
+    return log.terms.contains(hint) ? hint.index : 0
+  }
+
+  private var history: [ConfigurationEntry] {
+    [snapshot?.info.configuration].compactMap(\.self) + configurations
+  }
+
+  private func isQuorum(in entry: ConfigurationEntry) -> Bool {
+    let members = entry.configuration
+    return members.quorum.voteResult {
+      members[$0]?.incarnation == log.vote.incarnation ? true : nil
+    }
+      == .won
   }
 
   private mutating func collectFindings() {

@@ -48,6 +48,10 @@ public struct StorageStatus: Hashable, Sendable {
   public var thresholdBytes: Int?
   /// The progress of continuous archiving, or `nil` if the node has no archive.
   public var archive: ArchiveStatus?
+  /// The ID of the cluster that the log belongs to.
+  public var group: UID
+  /// The epoch of the last applied entry.
+  package var epoch: UInt64?
 }
 
 extension Node {
@@ -65,7 +69,8 @@ extension Node {
       repackedBytes: engine.repackedBytes,
       isBlockedOnRepair: hasUnknownConfiguration || repairer.hasCorruptEntries(after: applied),
       isDiskFull: isDiskFull, capacityBytes: isLimited ? budget.capacity : nil,
-      liveBytes: budget.liveBytes, thresholdBytes: isLimited ? budget.thresholdBytes : nil)
+      liveBytes: budget.liveBytes, thresholdBytes: isLimited ? budget.thresholdBytes : nil,
+      group: group)
   }
 
   /// Returns whether the data affected by a recovery finding still awaits verification or

@@ -31,7 +31,7 @@ extension SnapshotInfo {
 /// An open snapshot file whose group ID and configuration have been validated.
 package struct SnapshotFile: Sendable {
   package let info: SnapshotInfo
-  private let content: SnapshotContent
+  package let content: SnapshotContent
 
   /// Opens a snapshot and validates its header and footer.
   ///

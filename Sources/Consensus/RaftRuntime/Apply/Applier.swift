@@ -45,6 +45,10 @@ package final class Applier: @unchecked Sendable {
   private let startedIndex = Atomic<LogIndex>(0)
   private let digestHandlers = Mutex<[UInt64: DigestHandler]>([:])
   private let publishedVersion = Atomic(1)
+  private let publishedEpochs = Mutex(EpochHistory())
+
+  /// The epochs of at least the applied entries. Thread-safe.
+  var epochs: EpochHistory { publishedEpochs.withLock { $0 } }
 
   /// The active version as of the last applied batch. Thread-safe.
   var activeVersion: Int { publishedVersion.load(ordering: .acquiring) }
@@ -83,8 +87,13 @@ package final class Applier: @unchecked Sendable {
       }
     }
     startedIndex.store(applied, ordering: .relaxed)
+    publishEpochs()
     if let snapshot { try restore(snapshot) }
     return applied
+  }
+
+  private func publishEpochs() {
+    if let epochs = state?.control.epochs { publishedEpochs.withLock { $0 = epochs } }
   }
 
   /// Applies the entries that have not been applied yet. Stops early if `isTimeUp` returns true after
@@ -162,7 +171,10 @@ package final class Applier: @unchecked Sendable {
     if !controls.isEmpty { try state.finishBatch(at: entry.index - 1) }
     for control in controls { try apply(control, at: entry.index, to: state) }
     state.control.isMigrating = false
-    if let id = entry.noopContents?.epochID { state.control.epochs.begin(id, at: entry.index) }
+    if let id = entry.noopContents?.epochID {
+      state.control.epochs.begin(id, at: entry.index)
+      publishEpochs()
+    }
     unsafe proposer?.succeed(unchecked: entry.index)
   }
 
@@ -205,6 +217,7 @@ package final class Applier: @unchecked Sendable {
     guard index > applied else { return }
     applied = try mutate { try restore($0, from: StateReader(snapshot.stateReader), at: index) }
     startedIndex.store(applied, ordering: .relaxed)
+    publishEpochs()
     // Fail the proposers whose entries the snapshot covers. This node did not apply those entries,
     // so it has no outputs for them.
     failProposers { $0.index <= applied }

@@ -45,7 +45,7 @@ final class ApplyScheduler: @unchecked Sendable {
   /// batches use less CPU time.
   private let batchInterval: Duration
 
-  private let applier: Applier
+  let applier: Applier
   private let host: any NodeHost
   private let io: NodeIO
   private let reporter: NodeReporter

@@ -5,25 +5,35 @@ import LogRecovery
 import LogStorage
 import RaftNode
 
-/// The blocking half of `Archiver`: reads the node's files, calls the store and keeps the catalog.
+/// The blocking half of `Archiver`: reads the node's files and drives an `ArchiveWriter`.
 ///
 /// All state is confined to `HostLane.archive`.
 final class ArchiveLane: @unchecked Sendable {
   /// A part of a round of uploads.
   enum Step {
     case entries(Range<LogIndex>)
-    case snapshot(SnapshotName)
-    /// The base of a log that has no snapshot.
-    case start
+    /// A snapshot, or the start of a log that has none.
+    case base(SnapshotName?)
   }
 
-  /// The state of the leader's log at the start of a round.
-  struct LogView {
+  /// The state of the node's log at the start of a round.
+  struct Source {
     let firstIndex: LogIndex
     let committed: LogIndex
+    let epochs: EpochHistory
     let snapshot: SnapshotName?
+    let time: LogTime
     /// The size of the entries after a base, beyond which a restore may not fit on the node's disk.
-    var entryBytesMax = Int.max
+    let entryBytesMax: Int
+  }
+
+  /// What the lane knows after a job.
+  struct Report {
+    let points: [ClosedRange<LogIndex>]
+    /// A condition that needs an operator, but does not stop the uploads.
+    let problem: String?
+    let isForked: Bool
+    let hasExpiredObjects: Bool
   }
 
   enum Failure: Error {
@@ -33,10 +43,6 @@ final class ArchiveLane: @unchecked Sendable {
     case unreadableEntry(LogIndex, LogError)
     /// The newest snapshot cannot serve as a base.
     case unusableSnapshot(String)
-    /// The leader's log lacks the archive's last entry.
-    case diverged(LogPosition)
-    /// The newest object has disappeared from the store.
-    case lostObject(ArchiveObject)
     /// A follower's store has not received this entry in time.
     case notUploaded(LogIndex)
   }
@@ -47,199 +53,143 @@ final class ArchiveLane: @unchecked Sendable {
   /// The number of deletions after which pruning yields to uploads.
   private static let deletionsMax = 256
 
-  private let archive: Archive
+  let store: SupervisedStore
   private let retention: Duration?
   private let group: UID
+  private let directory: any StorageDirectory
+  private let reporter: ArchiveReporter
   private let batchCache = BatchIndexCache(bytesMax: 0)
-  /// The latest listing with this node's later changes. It is empty except on a leader.
-  private var catalog: ArchiveCatalog
-  /// The entries that have been read for the next object, and their size.
-  private var pending: (entries: [Entry], bytes: Int) = ([], 0)
-  /// Remembers a corrupt base, so that each attempt to prune does not download it again.
-  private var pruningFailure: ArchiveError?
+  /// The latest listing with this node's later changes. It is `nil` until a listing succeeds.
+  private var writer: ArchiveWriter!
+  private var pruning = Result<Bool, any Error>.success(false)
 
-  init(_ options: ArchiveOptions, group: UID) {
-    archive = Archive(store: options.store)
-    retention = options.retention
-    self.group = group
-    catalog = ArchiveCatalog(history: ArchiveHistory(group: group))
+  init(
+    _ options: ArchiveOptions, group: UID, directory: any StorageDirectory,
+    reporter: ArchiveReporter
+  ) {
+    (store, retention) = (SupervisedStore(options.store), options.retention)
+    (self.group, self.directory, self.reporter) = (group, directory, reporter)
   }
 
-  var restorePoints: [ClosedRange<LogIndex>] { catalog.restorePoints }
-
-  /// Lists the restore points for a node that does not upload.
-  func survey() throws -> [ClosedRange<LogIndex>] {
-    (catalog, pending) = (ArchiveCatalog(history: catalog.history), ([], 0))
-    return try archive.catalog(writingAs: group).restorePoints
-  }
-
-  /// Lists the archive for a leader, and returns the position of its last entry.
-  func list() throws -> LogPosition? {
-    catalog = try archive.catalog(writingAs: group)
-    if !catalog.objects.contains(where: { $0 == pruningFailure?.object }) { pruningFailure = nil }
-    return catalog.objects.last?.last
-  }
-
-  /// Checks that the store still has the newest object. Otherwise, uploads into a directory that
-  /// was deleted or unmounted would extend restore points that no longer exist.
-  func checkNewestObject() throws {
-    guard let newest = catalog.objects.last, try !archive.contains(newest) else { return }
-    throw Failure.lostObject(newest)
+  var report: Report {
+    var problem = writer.fork?.message ?? writer.corruption.map { "\($0); delete that file" }
+    if case .failure(let error) = pruning { problem = problem ?? "cannot prune: \(error)" }
+    return Report(
+      points: writer.catalog.restorePoints, problem: problem, isForked: writer.fork != nil,
+      hasExpiredObjects: (try? pruning.get()) == true)
   }
 
   // MARK: Planning
 
-  /// Returns the uploads that make `log.committed` a restore point.
-  func plan(for log: LogView, in directory: any StorageDirectory, time: UInt64) throws -> [Step] {
-    pending = ([], 0)
-    guard let last = restorePoints.last?.upperBound,
-      let entries = uploads(after: last, through: log.committed, of: log)
-    else { return try restart(log, in: directory) }
-    // A damaged snapshot must not stop the entries. The scrubber has it replaced.
-    guard let name = log.snapshot, name.index <= log.committed,
-      let base = catalog.base(for: last), name.index > base.last.index,
-      let content = try? open(name, in: directory),
-      isDue(snapshotBytes: content.fileBytes, after: base, of: log, time: time),
-      let retained = uploads(
-        after: content.header.boundary.index, through: min(name.index, last), of: log)
-    else { return entries }
-    return entries + retained + [.snapshot(name)]
-  }
-
-  /// Plans a new base, for an empty archive or after the log has lost unarchived entries.
-  private func restart(_ log: LogView, in directory: any StorageDirectory) throws -> [Step] {
-    guard let name = log.snapshot else {
-      guard let entries = uploads(after: 0, through: log.committed, of: log) else {
-        throw Failure.unusableSnapshot("the node has no snapshot")
-      }
-      return [.start] + entries
+  /// Finds the log's history, in a new listing if `lists` is set.
+  func begin(_ log: Source, lists: Bool) throws {
+    if lists {
+      (writer, pruning) = (nil, .success(false))
+      writer = try ArchiveWriter(Archive(store: store), group: group, isCluster: true)
+    } else {
+      try writer.checkNewestObject()
     }
-    guard name.index <= log.committed else { throw Failure.outdatedPlan }
-    let boundary = try open(name, in: directory).header.boundary.index
-    guard let retained = uploads(after: boundary, through: name.index, of: log),
-      let entries = uploads(after: name.index, through: log.committed, of: log)
-    else { throw Failure.unusableSnapshot("\(name) refers to entries that have been compacted") }
-    return retained + [.snapshot(name)] + entries
+    try writer.follow(log.epochs, through: log.committed) { [directory] in
+      try? LogView(StableScan(directory))?.entry(at: $0)
+    }
   }
 
-  /// Returns the uploads that complete a range in the archive, or nil if the log lacks entries.
-  private func uploads(after index: LogIndex, through last: LogIndex, of log: LogView) -> [Step]? {
-    guard index < last else { return [] }
-    let missing = catalog.missingEntries(in: index + 1..<last + 1)
-    return missing.allSatisfy { $0.lowerBound >= log.firstIndex } ? missing.map(Step.entries) : nil
+  /// Deletes some expired objects. A failure does not stop the uploads.
+  ///
+  /// Each pruning reads an entire base, so the limit advances in steps unless space `isUrgent`.
+  func prune(at time: LogTime, isUrgent: Bool) {
+    guard let retention else { return }
+    var limit = time - retention
+    if !isUrgent {
+      limit.milliseconds -= limit.milliseconds % UInt64(retention / .milliseconds(8) + 1)
+    }
+    let before = writer.deleted
+    pruning = Result { try writer.prune(before: limit, countMax: Self.deletionsMax) }
+    guard writer.deleted != before else { return }
+    reporter.pruned(
+      objects: writer.deleted.count - before.count, bytes: writer.deleted.bytes - before.bytes,
+      before: limit, firstPoint: writer.catalog.restorePoints.first?.lowerBound ?? 0)
+  }
+
+  /// Returns the uploads that make `log.committed` a restore point.
+  func plan(for log: Source, addsDueBase: Bool) throws -> [Step] {
+    try writer.putLinks()
+    guard writer.catalog.restorePoints.last?.upperBound ?? 0 <= log.committed else { return [] }
+    // A damaged snapshot must not stop the entries. The scrubber has it replaced.
+    let opened = Result { try open(log.snapshot).base }
+    let base = try? opened.get()
+    let plan = writer.plan(from: log.firstIndex, base: base, fillsGaps: false) {
+      addsDueBase && isDue(base!, after: $0, of: log)
+    }
+    guard plan.isComplete else {
+      guard try opened.get().last.index <= log.committed else { throw Failure.outdatedPlan }
+      throw Failure.unusableSnapshot("the node has compacted entries that its snapshot needs")
+    }
+    guard plan.addsBase, let end = base?.indices.upperBound else {
+      return plan.entries.map(Step.entries)
+    }
+    func entries(in range: Range<LogIndex>) -> [Step] {
+      plan.entries.filter { $0.overlaps(range) }.map { .entries($0.clamped(to: range)) }
+    }
+    // A base that the entries can do without comes last, so that its failure does not stop them.
+    let isOptional = writer.plan(from: log.firstIndex, base: nil, fillsGaps: false) { _ in false }
+      .isComplete
+    let split = isOptional ? LogIndex.max : end
+    return entries(in: 0..<split) + [.base(log.snapshot)] + entries(in: split..<LogIndex.max)
   }
 
   /// Whether a newer base is worth its upload, because it makes a restore smaller or allows pruning.
-  private func isDue(snapshotBytes: Int, after base: ArchiveObject, of log: LogView, time: UInt64)
-    -> Bool
-  {
-    if let retention, base.time <= Self.time(retention / 4, before: time) { return true }
-    let entryBytes = catalog.objects.lazy
-      .filter { $0.kind == .entries && $0.last.index > base.last.index }.reduce(0) { $0 + $1.size }
-    return entryBytes / Self.entryBytesPerSnapshotByte >= snapshotBytes
+  private func isDue(_ base: ArchiveObject, after old: ArchiveObject, of log: Source) -> Bool {
+    if let retention, old.times.upperBound <= log.time - retention / 4 { return true }
+    let entryBytes = writer.catalog.objects.reversed().lazy
+      .prefix { $0.last.index > old.last.index }.reduce(0) { $0 + $1.size }
+    return entryBytes / Self.entryBytesPerSnapshotByte >= base.size
       || entryBytes >= log.entryBytesMax
-  }
-
-  private static func time(_ age: Duration, before time: UInt64) -> UInt64 {
-    time - min(time, UInt64(age / .milliseconds(1)))
   }
 
   // MARK: Uploads
 
-  /// Reads entries from the start of `range`, and uploads them together with those of the previous
-  /// calls if they fill an object or complete the range.
-  ///
-  /// - Returns: The index after the last entry that was read, and the number of uploaded bytes.
-  func upload(
-    _ range: Range<LogIndex>, from source: EntrySource, in directory: any StorageDirectory,
-    time: UInt64
-  ) throws -> (next: LogIndex, bytes: Int) {
-    let next = try read(range, from: source, in: directory)
-    guard next == range.upperBound || pending.bytes >= Archive.objectBytes else { return (next, 0) }
-    let entries = exchange(&pending, with: ([], 0)).entries
-    return (next, record(try archive.put(entries, in: catalog.history, time: time)))
-  }
-
-  private func read(
-    _ range: Range<LogIndex>, from source: EntrySource, in directory: any StorageDirectory
-  ) throws -> LogIndex {
+  /// Passes entries from the start of `range` to the writer, and returns the index after them.
+  func upload(_ range: Range<LogIndex>, from source: EntrySource) throws -> LogIndex {
     var next = range.lowerBound
+    let uploaded = writer.added.bytes
+    defer { reporter.uploaded(bytes: writer.added.bytes - uploaded) }
     do {
       for stored in try source.read(bytesMax: Archive.objectBytes, in: directory, batchCache)
-      where pending.bytes < Archive.objectBytes {
-        var reader = try stored.batch.reader(in: stored.indices)
-        while next < range.upperBound, let entry = try reader.next() {
-          pending.entries.append(entry)
-          next = entry.index + 1
-        }
-        pending.bytes += stored.batch.header.rawBytes
+      where next < range.upperBound {
+        let last = min(stored.indices.upperBound, range.upperBound - 1)
+        try writer.append(stored.batch.entries(in: next...last))
+        next = last + 1
       }
     } catch let error as LogError {
       throw error.code == .trimmed ? Failure.outdatedPlan : .unreadableEntry(next, error)
-    } catch {
+    } catch let error as FormatError {
       throw Failure.unreadableEntry(next, LogError(.corrupt, "\(error)"))
     }
     guard next > range.lowerBound else { throw Failure.outdatedPlan }
+    if next == range.upperBound { try writer.flush() }
     return next
   }
 
-  /// Uploads a base, and returns its size in bytes. Without a name, it is the start of the log.
-  func uploadBase(_ name: SnapshotName?, in directory: any StorageDirectory, time: UInt64) throws
-    -> Int
-  {
-    let history = catalog.history
-    guard let name else {
-      let start = LogPosition(term: 0, index: 0)
-      return record(try archive.putStart(after: start, in: history, time: time))
-    }
-    let content = try open(name, in: directory)
+  func uploadBase(_ name: SnapshotName?) throws {
+    let (base, content) = try open(name)
     do {
-      return record(
-        try archive.put(content, boundary: content.header.boundary, in: history, time: time))
+      try writer.put(base, from: content)
     } catch let error as FormatError {
-      throw Failure.unusableSnapshot("\(name) is corrupt: \(error)")
+      throw Failure.unusableSnapshot("the snapshot is corrupt: \(error)")
     }
+    reporter.uploaded(bytes: base.size)
   }
 
-  private func open(_ name: SnapshotName, in directory: any StorageDirectory) throws
-    -> SnapshotContent
-  {
+  private func open(_ name: SnapshotName?) throws -> (base: ArchiveObject, SnapshotContent?) {
+    guard let name else { return (writer.start(), nil) }
     do {
-      return try SnapshotContent(name.description, group: group, in: directory)
+      let content = try SnapshotContent(name.description, group: group, in: directory)
+      return (writer.base(content, boundary: content.header.boundary), content)
     } catch let error as StorageError where error.isNotFound {
       throw Failure.missingSnapshot(name)
     } catch let error as FormatError {
       throw Failure.unusableSnapshot("\(name) is corrupt: \(error)")
-    }
-  }
-
-  private func record(_ object: ArchiveObject) -> Int {
-    catalog.insert(object)
-    return object.size
-  }
-
-  // MARK: Pruning
-
-  /// Returns the objects that are older than the retention and no longer needed.
-  ///
-  /// Call this only directly after `list`. A catalog that includes later uploads could rely on a
-  /// base whose retained range another leader has pruned in the meantime.
-  func expiredObjects(at time: UInt64) -> (objects: [ArchiveObject], hasMore: Bool) {
-    let expired = retention.map { catalog.prunable(before: Self.time($0, before: time)) } ?? []
-    return (Array(expired.prefix(Self.deletionsMax)), expired.count > Self.deletionsMax)
-  }
-
-  func delete(_ objects: [ArchiveObject], at time: UInt64) throws {
-    guard let retention else { return }
-    let limit = Self.time(retention, before: time)
-    if let pruningFailure, pruningFailure.object == catalog.oldestNeededBase(at: limit) {
-      throw pruningFailure
-    }
-    do {
-      try archive.prune(objects, from: &catalog, before: limit)
-    } catch  where error.code == .corrupt {
-      pruningFailure = error
-      throw error
     }
   }
 }

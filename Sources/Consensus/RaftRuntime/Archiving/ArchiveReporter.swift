@@ -4,7 +4,8 @@ import LogFormat
 import Logging
 import RaftNode
 
-/// Writes the log messages and metrics of `Archiver`. Call its methods on the event loop.
+/// Writes the log messages and metrics of `Archiver`. Only `uploaded` and `pruned` may be called
+/// outside the event loop.
 final class ArchiveReporter: @unchecked Sendable {
   /// The shortest time between two warnings about the same lasting condition.
   private static let warningInterval = Duration.seconds(60)
@@ -65,6 +66,24 @@ final class ArchiveReporter: @unchecked Sendable {
   }
 
   func uploaded(bytes: Int) { uploadedBytes.increment(by: bytes) }
+
+  func pruned(objects: Int, bytes: Int, before time: LogTime, firstPoint: LogIndex) {
+    logger.notice(
+      "pruned the archive",
+      metadata: [
+        "objects": "\(objects)", "bytes": "\(bytes)", "before": "\(time)",
+        "first_restore_point": "\(firstPoint)",
+      ])
+  }
+
+  func stopped(unarchived: ClosedRange<LogIndex>) {
+    logger.warning(
+      "stopping with entries that may not be archived",
+      metadata: [
+        "entries": "\(unarchived.lowerBound)-\(unarchived.upperBound)",
+        "action": "run `raftlog backup` before deleting the last data directory",
+      ])
+  }
 
   func failed(_ reason: String) {
     logger.warning("archiving failed; retrying", metadata: ["error": "\(reason)"])

@@ -10,9 +10,9 @@ import RaftNode
 ///
 /// The leader works in rounds. A round plans the uploads that make the commit index a restore
 /// point, performs them in order and ends at the first failure. The first round of a term, the
-/// round after a failure and a periodic round list the store first, and prune afterwards. Other
-/// nodes only list the store, to learn which entries they may compact, and to check that the leader
-/// uploads to the same store.
+/// round after a failure and a periodic round first list the store and prune it. Other nodes
+/// only list the store, to learn which entries they may compact, and to check that the leader uploads
+/// to the same store. A leader runs a last round when it stops.
 ///
 /// Invariants:
 /// - At most one job is on the archive lane, and nothing else in the node waits for that lane.
@@ -24,7 +24,6 @@ final class Archiver: @unchecked Sendable {
     let start: Duration
     let committed: LogIndex
     var steps = Deque<ArchiveLane.Step>()
-    var expired: [ArchiveObject] = []
   }
 
   private static let checkInterval = Duration.milliseconds(100)
@@ -34,7 +33,18 @@ final class Archiver: @unchecked Sendable {
   private static let listingIntervalMax = Duration.seconds(600)
   /// The time that a follower allows for an election and the leader's uploads.
   private static let uploadAllowance = Duration.seconds(10)
+  /// The time without progress after which the store counts as failing.
+  private static let hangTimeout = Duration.seconds(30)
+  private static let shutdownTimeout = Duration.seconds(3)
 
+  private var report: ArchiveLane.Report?
+  /// The store's step count, and the last time at which it changed or the lane was idle.
+  private var progress = (steps: 0, time: Duration.zero)
+  private var hasRoundFailed = false
+  /// Whether this node has been the leader since its shutdown began.
+  var hasResigned = false
+  /// The entry that a stopping node tries to archive, and when it gives up.
+  private var shutdown: (index: LogIndex, deadline: Duration)?
   private var status = ArchiveStatus()
   /// Whether a round or a listing is in progress.
   private var isBusy = false
@@ -43,9 +53,6 @@ final class Archiver: @unchecked Sendable {
   private var retryTime = Duration.zero
   /// The term in which this node has listed the store as the leader, and when to list it again.
   private var listing: (term: Term, expiry: Duration)?
-  /// The archive's last entry, if this node's log was found not to have it. Its log may reach that
-  /// position later, but with other entries.
-  private var divergence: (term: Term, last: LogPosition)?
   /// A time at which the archive lacked none of the entries that this leader had committed.
   private var caughtUpTime = Duration.zero
   /// An earlier commit index of a follower, and the time by which it should be a restore point.
@@ -55,19 +62,19 @@ final class Archiver: @unchecked Sendable {
   private let lane: ArchiveLane
   private let reporter: ArchiveReporter
   private let host: any NodeHost
-  private let directory: any StorageDirectory
+  private let applier: Applier
   private let context: any NodeContext
 
   init(
     _ options: ArchiveOptions, group: UID, host: any NodeHost, directory: any StorageDirectory,
-    reporter: ArchiveReporter, context: any NodeContext
+    applier: Applier, reporter: ArchiveReporter, context: any NodeContext
   ) {
     self.options = options
     self.host = host
-    self.directory = directory
+    self.applier = applier
     self.reporter = reporter
     self.context = context
-    lane = ArchiveLane(options, group: group)
+    lane = ArchiveLane(options, group: group, directory: directory, reporter: reporter)
   }
 
   /// Holds the entire log until the store has been listed. Call this before the node's first step.
@@ -83,10 +90,32 @@ final class Archiver: @unchecked Sendable {
     return status
   }
 
+  /// Tries to archive the remaining entries. A stopping node calls this until it returns `true`.
+  func finish(_ member: OpenMember) -> Bool {
+    // A follower leaves the store alone. A thread in a hung file system can outlast its process.
+    guard hasResigned else { return true }
+    if shutdown == nil {
+      shutdown = (member.applyScheduler.target, host.now + Self.shutdownTimeout)
+      (hasRoundFailed, retryTime) = (false, .zero)
+    }
+    let archived = status.restorePoints?.upperBound ?? 0
+    guard let (index, deadline) = shutdown, archived < index else { return true }
+    if hasRoundFailed || host.now >= deadline {
+      reporter.stopped(unarchived: archived + 1...index)
+      return true
+    }
+    startIfDue(member)
+    return false
+  }
+
   // MARK: Scheduling
 
   private func check() {
-    guard let member = context.stage.member else { return }
+    guard let member = context.stage.member else { return lane.store.cancel() }
+    if !isBusy || progress.steps != lane.store.steps { progress = (lane.store.steps, host.now) }
+    if host.now >= progress.time + Self.hangTimeout {
+      setError("the store has not responded for \(Self.hangTimeout); check its mount or network")
+    }
     updateLag(member)
     reporter.record(status, overruns: member.archiveHold.overruns, at: host.now)
     startIfDue(member)
@@ -102,15 +131,19 @@ final class Archiver: @unchecked Sendable {
 
   private func startIfDue(_ member: OpenMember) {
     guard !isBusy, host.now >= retryTime else { return }
-    if member.node.roleKind != .leader {
+    let mustList = listing.map { $0.term != member.node.term || $0.expiry <= host.now } ?? true
+    if let shutdown {
+      if member.node.applied >= shutdown.index { beginRound(member, lists: listing == nil) }
+    } else if member.node.roleKind != .leader {
       let isCheckDue = expected.map { $0.deadline <= host.now } ?? true
       guard isCheckDue || status.error != nil || member.node.holdsEndedSegment && hasWaited(member)
       else { return }
       survey(member)
-    } else {
-      let mustList = listing.map { $0.term != member.node.term || $0.expiry <= host.now } ?? true
+    } else if member.node.coreTerms.term(at: member.node.applied) == member.node.term {
+      // Only the epoch of its own term tells a leader from a copy of it.
       let isFull = member.node.appendedBytes - (latest?.appendedBytes ?? 0) >= Archive.objectBytes
-      guard mustList || status.lagEntries > 0 && (isFull || hasWaited(member)) else { return }
+      let hasWork = status.lagEntries > 0 && (isFull || hasWaited(member))
+      guard mustList || hasWork || report?.hasExpiredObjects == true else { return }
       beginRound(member, lists: mustList)
     }
   }
@@ -128,14 +161,25 @@ final class Archiver: @unchecked Sendable {
 
   // MARK: Rounds
 
+  /// Describes the applied entries, whose epochs are known.
+  private func source(_ member: OpenMember) -> ArchiveLane.Source {
+    let committed = min(member.applyScheduler.target, member.node.applied)
+    return ArchiveLane.Source(
+      firstIndex: member.node.firstIndex, committed: committed,
+      epochs: applier.epochs.prefix(through: committed), snapshot: member.node.snapshotName,
+      time: member.clock.time(at: host.now),
+      entryBytesMax: member.node.budget.restoredEntryBytesMax)
+  }
+
   private func survey(_ member: OpenMember) {
     (isBusy, latest, listing) = (true, (host.now, member.node.appendedBytes), nil)
     let due = expected.flatMap { $0.deadline <= host.now ? $0.index : nil }
-    run { [lane] _ in
-      try lane.survey()
-    } then: { [self] points, member in
-      adopt(points, member)
-      if let due, points.last?.upperBound ?? 0 < due {
+    run { [lane, log = source(member)] in
+      try lane.begin(log, lists: true)
+    } then: { [self] _, member in
+      // A node that lags by many terms cannot relate its log to the archive. The leader can.
+      report = nil
+      if let due, status.restorePoints?.upperBound ?? 0 < due {
         return fail(ArchiveLane.Failure.notUploaded(due), member)
       }
       if due != nil || expected == nil {
@@ -147,33 +191,22 @@ final class Archiver: @unchecked Sendable {
   }
 
   private func beginRound(_ member: OpenMember, lists: Bool) {
-    let round = Round(
-      term: member.node.term, start: host.now, committed: member.applyScheduler.target)
-    let log = ArchiveLane.LogView(
-      firstIndex: member.node.firstIndex, committed: round.committed,
-      snapshot: member.node.snapshotName, entryBytesMax: member.node.budget.restoredEntryBytesMax)
+    let log = source(member)
+    guard !log.epochs.epochs.isEmpty else { return }
+    let round = Round(term: member.node.term, start: host.now, committed: log.committed)
     (isBusy, latest, expected) = (true, (round.start, member.node.appendedBytes), nil)
-    run { [lane, directory] time in
-      if !lists { try lane.checkNewestObject() }
-      let last = lists ? try lane.list() : nil
-      let expired = lists ? lane.expiredObjects(at: time) : (objects: [], hasMore: false)
-      let steps = try lane.plan(for: log, in: directory, time: time)
-      return (last: last, expired: expired, steps: steps, points: lane.restorePoints)
-    } then: { [self] result, member in
-      // Use the current log, because a backup can add entries while the store is being listed.
-      let terms = member.node.coreTerms
-      if let last = result.last, isLeading(round, member),
-        divergence.map({ $0 == (round.term, last) }) == true
-          || last.index >= terms.firstIndex - 1 && !terms.contains(last)
-      {
-        divergence = (round.term, last)
-        return fail(ArchiveLane.Failure.diverged(last), member)
-      }
-      if lists { listing = (round.term, round.start + listingInterval) }
+    let prunes = shutdown == nil && (lists || report?.hasExpiredObjects == true)
+    run { [lane, hasRoundFailed, isLast = shutdown != nil] in
+      try lane.begin(log, lists: lists)
+      // Pruning comes first, because the uploads may need the space.
+      if prunes { lane.prune(at: log.time, isUrgent: hasRoundFailed) }
+      return try lane.plan(for: log, addsDueBase: !isLast)
+    } then: { [self] steps, member in
+      // Notice soon when the operator has resolved a fork.
+      let interval = report?.isForked == true ? Self.retryDelayMax : listingInterval
+      if lists { listing = (round.term, host.now + min(interval, listingInterval)) }
       var round = round
-      (round.steps, round.expired) = (Deque(result.steps), result.expired.objects)
-      if result.expired.hasMore { listing?.expiry = round.start + options.interval }
-      adopt(result.points, member)
+      round.steps = Deque(steps)
       advance(round, member)
     }
   }
@@ -186,24 +219,15 @@ final class Archiver: @unchecked Sendable {
     if let last = status.restorePoints?.upperBound, last >= round.committed {
       caughtUpTime = max(caughtUpTime, round.start)
     }
-    guard isLeading(round, member) else {
+    guard isLeading(round, member) || shutdown != nil else {
       isBusy = false
       return
     }
     var rest = round
     switch rest.steps.popFirst() {
     case .entries(let range): upload(range, before: rest, member)
-    case .snapshot(let name): uploadBase(name, before: rest)
-    case .start: uploadBase(nil, before: rest)
-    case nil where round.expired.isEmpty: succeed()
-    case nil:
-      run { [lane] time in
-        try lane.delete(round.expired, at: time)
-        return lane.restorePoints
-      } then: { [self] points, member in
-        adopt(points, member)
-        succeed()
-      }
+    case .base(let name): uploadBase(name, before: rest)
+    case nil: succeed()
     }
   }
 
@@ -212,46 +236,48 @@ final class Archiver: @unchecked Sendable {
       let source = member.node.entries(
         from: range.lowerBound, through: range.upperBound - 1, bytesMax: Archive.objectBytes)
     else { return fail(ArchiveLane.Failure.outdatedPlan, member) }
-    run { [lane, directory] time in
-      let (next, bytes) = try lane.upload(range, from: source, in: directory, time: time)
-      return (next: next, bytes: bytes, points: bytes > 0 ? lane.restorePoints : nil)
-    } then: { [self] result, member in
+    run { [lane] in
+      try lane.upload(range, from: source)
+    } then: { [self] next, member in
       var rest = rest
-      if result.next < range.upperBound {
-        rest.steps.prepend(.entries(result.next..<range.upperBound))
-      }
-      reporter.uploaded(bytes: result.bytes)
-      if let points = result.points { adopt(points, member) }
+      if next < range.upperBound { rest.steps.prepend(.entries(next..<range.upperBound)) }
       advance(rest, member)
     }
   }
 
   private func uploadBase(_ name: SnapshotName?, before rest: Round) {
-    run { [lane, directory] time in
-      (bytes: try lane.uploadBase(name, in: directory, time: time), points: lane.restorePoints)
-    } then: { [self] result, member in
-      reporter.uploaded(bytes: result.bytes)
-      if let old = status.restorePoints?.upperBound, let new = result.points.last?.lowerBound,
-        new > old + 1
-      {
+    run { [lane] in
+      try lane.uploadBase(name)
+    } then: { [self, old = status.restorePoints?.upperBound] _, member in
+      if let old, let new = status.restorePoints?.lowerBound, new > old + 1 {
         reporter.gap(old + 1...new - 1)
       }
-      adopt(result.points, member)
       advance(rest, member)
     }
   }
 
   /// Records the archive's restore points, and releases the entries up to the last one.
-  private func adopt(_ points: [ClosedRange<LogIndex>], _ member: OpenMember) {
-    (status.restorePoints, status.gapCount) = (points.last, max(0, points.count - 1))
-    // The listing is not trusted to be in range.
-    let first = min(points.last?.upperBound ?? 0, .max - 2) + 1
+  private func adopt(_ report: ArchiveLane.Report, _ member: OpenMember) {
+    self.report = report
+    (status.restorePoints, status.gapCount) = (report.points.last, max(0, report.points.count - 1))
+    // The points after this node's entries may turn out to be the other side of a fork.
+    let first = min(report.points.last?.upperBound ?? 0, member.node.applied) + 1
     if exchange(&member.archiveHold.firstIndex, with: first) < first { context.step(.unpinned) }
   }
 
   private func succeed() {
-    isBusy = false
-    if status.error.take() != nil { reporter.recovered() }
+    (isBusy, hasRoundFailed) = (false, false)
+    guard let member = context.stage.member, member.node.roleKind == .leader,
+      let last = status.restorePoints?.upperBound, last > member.node.lastPosition.index
+    else { return setError(report?.problem) }
+    setError(
+      "the archive has entries after this leader's log; unless the node has just been deposed, a "
+        + "copy of it writes to the archive. Stop the copy; the next write then records a fork")
+  }
+
+  private func setError(_ reason: String?) {
+    guard exchange(&status.error, with: reason) != reason else { return }
+    if let reason { reporter.failed(reason) } else { reporter.recovered() }
   }
 
   private func fail(_ error: any Error, _ member: OpenMember) {
@@ -269,37 +295,30 @@ final class Archiver: @unchecked Sendable {
     case .unusableSnapshot(let cause):
       reason = "waiting for a new snapshot, because \(cause)"
       if context.stage.member != nil { member.snapshots.takeAutomaticSnapshot() }
-    case .lostObject(let object):
-      reason =
-        "\(object.name) has disappeared from the archive; check that the store is still mounted. "
-        + "The node uploads the data that it still has again"
     case .notUploaded(let index):
       reason =
         "the archive still lacks committed entry \(index); check that the leader archives to the "
         + "same store, and that its uploads succeed"
-    case .diverged(let last):
-      reason =
-        "the archive ends with entry \(last.index) of term \(last.term), which this leader does "
-        + "not have; unless the node has just been deposed, its log was rolled back and needs a "
-        + "new archive"
     }
     (listing, retryTime) = (nil, host.now + min(options.interval, Self.retryDelayMax))
-    if exchange(&status.error, with: reason) != reason { reporter.failed(reason) }
+    hasRoundFailed = true
+    setError(reason)
   }
 
-  /// Runs `work` on the archive lane with the wall clock time, and then `completion` on the event
-  /// loop. An error ends the round instead.
+  /// Runs `work` on the archive lane, and then `completion` on the event loop. An error ends
+  /// the round instead.
   private func run<Value: Sendable>(
-    _ work: @escaping @Sendable (UInt64) throws -> Value,
+    _ work: @escaping @Sendable () throws -> Value,
     then completion: @escaping @Sendable (Value, OpenMember) -> Void
   ) {
-    let time = host.wallClockMilliseconds
     let isScheduled = host.execute(on: .archive) { [self] in
-      let result = Result { try work(time) }
+      let result = Result { (try work(), lane.report) }
       host.execute { [self] in
         guard let member = context.stage.member else { return }
         switch result {
-        case .success(let value): completion(value, member)
+        case .success((let value, let report)):
+          adopt(report, member)
+          completion(value, member)
         case .failure(let error): fail(error, member)
         }
       }

@@ -115,7 +115,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     let (applied, group) = (node.status.applied, node.group)
     let archiver = options.archive.map {
       Archiver(
-        $0, group: group, host: host, directory: io.directory,
+        $0, group: group, host: host, directory: io.directory, applier: applier,
         reporter: ArchiveReporter(options, $0), context: self)
     }
     return OpenMember(
@@ -455,6 +455,9 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
 
   /// Transfers leadership to the next voter that does not decline it, if this node leads.
   private func handOver() {
+    if isShutdownAnnounced, let member = stage.member, member.node.roleKind == .leader {
+      member.archiver?.hasResigned = true
+    }
     guard !isHandingOver else { return }
     guard let member = stage.member,
       let successor = member.node.status.successor(except: {
@@ -495,12 +498,15 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     }
   }
 
-  /// Closes the log once the accepted requests have completed, or at `deadline`.
+  /// Closes the log once the accepted requests have completed, or at `deadline`, and after a last
+  /// upload to the archive.
   private func closeWhenDrained(until deadline: Duration) {
     guard let member = stage.member else { return }
-    guard host.now < deadline, member.node.roleKind != .halted,
+    let hasRequests =
       isHandingOver || proposals.hasPendingProposals
-        || member.applyScheduler.hasWaiters(after: member.node.applied)
+      || member.applyScheduler.hasWaiters(after: member.node.applied)
+    guard member.node.roleKind != .halted,
+      hasRequests && host.now < deadline || member.archiver?.finish(member) == false
     else {
       io.retryingDirectory.stopWaiting()
       return step(.close)

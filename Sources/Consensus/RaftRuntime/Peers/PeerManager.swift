@@ -29,7 +29,9 @@ final class PeerManager: @unchecked Sendable {
   /// `time` minus the monotonic time, in milliseconds.
   private let timeOffset = Atomic<Int64>(0)
   /// Whether a peer has reported this node's removal since a leader last contacted this node.
-  private(set) var isReportedRemoved = false
+  private(set) var isReportedRemoved = false {
+    didSet { context?.step(.removalReported(isReportedRemoved)) }
+  }
   /// The leader, if it has closed its connection and has sent nothing since.
   private(set) var disconnectedLeader: NodeID?
   let stateLimits: StateLimits
@@ -266,6 +268,13 @@ extension PeerManager: PeerDelegate {
           // One of the two wall clocks must confirm the time. The other may be slow.
           let clock = max(hello.clock, LogTime(milliseconds: host.wallClockMilliseconds))
           member.clock.catchUp(to: min(hello.logTime, clock), at: host.now)
+        }
+        // This node may have been disconnected when the leader's time stepped back.
+        if address.id == member.node.status.leader, hello.lastEntry >= member.node.lastPosition,
+          !isFirstReply
+        {
+          let roundTrip = host.now - .milliseconds(hello.requestTime)
+          member.clock.limit(to: hello.logTime + roundTrip, at: host.now)
         }
         updateClockBounds(of: member)
         if hello.isRecipientRolledBack

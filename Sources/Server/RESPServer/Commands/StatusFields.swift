@@ -57,6 +57,8 @@ package struct StatusFields: Sendable {
       add("reason", reason)
       add("detail", readiness.message)
     }
+    add("cluster", storage.group)
+    add("epoch", storage.epoch)
     add("memory_full", yes: isMemoryFull)
     add("disk_full", yes: storage.isDiskFull)
     if let capacity = storage.capacityBytes, let threshold = storage.thresholdBytes {

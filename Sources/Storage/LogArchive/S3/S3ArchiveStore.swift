@@ -122,8 +122,8 @@
     }
 
     /// Lists the objects of each history, with one request per 1,000 keys under the prefix.
-    public func list() throws -> [String: Int] {
-      var (sizes, total) = ([String: Int](), 0)
+    public func list(_ visit: (String, Int) throws -> Void) throws {
+      var total = 0
       var query = ["list-type": "2", "max-keys": "\(Self.pageObjectsMax)", "prefix": prefix]
       for _ in 0..<Self.pagesMax {
         let response = try client.send(.GET, "", query: query, responseBytes: Self.pageBytesMax)
@@ -139,10 +139,9 @@
           }
           total += size
           let name = String(key.dropFirst(prefix.count))
-          let history = ArchiveHistory(String(name.prefix { $0 != "/" }))
-          if history != nil, name.utf8.count <= Self.nameBytesMax { sizes[name] = size }
+          if name.utf8.count <= Self.nameBytesMax { try visit(name, size) }
         }
-        if page["IsTruncated"] == "false" { return sizes }
+        if page["IsTruncated"] == "false" { return }
         guard let token = page["NextContinuationToken"],
           query.updateValue(token, forKey: "continuation-token") != token
         else { throw client.invalidResponse("the listing is incomplete and does not continue") }

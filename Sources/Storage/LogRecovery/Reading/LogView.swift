@@ -159,6 +159,16 @@ public struct LogView: Sendable {
     try Self.report(damage, to: onDamage)
   }
 
+  /// Returns an entry, or `nil` if it is not in the log or cannot be read.
+  package func entry(at index: LogIndex) -> Entry? {
+    var entry: Entry?
+    try? read(from: index, to: index, onDamage: { throw $0 }) {
+      entry = $0.first
+      return false
+    }
+    return entry
+  }
+
   /// Returns an index before which all entries are earlier than `time`. See `TimeSeek`.
   package func startIndex(for time: LogTime) -> LogIndex {
     // In a damaged log, skipping entries could hide the report that they are unreadable.

@@ -521,6 +521,14 @@ package struct LogEngine: ~Copyable {
     if !isClosing { watermarkWriter.setMemberCount(UInt32(clamping: count)) }
   }
 
+  /// The number of segments. Reading `manifest` from another module costs an allocation.
+  package var segmentCount: Int { manifest.segments.count }
+
+  /// See `WatermarkRecord.isRemoved`.
+  package mutating func setRemoved(_ isRemoved: Bool) {
+    if !isClosing { watermarkWriter.setRemoved(isRemoved) }
+  }
+
   /// Returns the requests that have failed since the last call.
   package mutating func drainFailures() -> [FailedRequests] {
     defer { failures = [] }

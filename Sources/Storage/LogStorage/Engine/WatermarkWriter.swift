@@ -46,6 +46,10 @@ struct WatermarkWriter: ~Copyable {
     (deadline, isDue) = (nil, true)
   }
 
+  mutating func setRemoved(_ isRemoved: Bool) {
+    if exchange(&record.isRemoved, with: isRemoved) != isRemoved { (deadline, isDue) = (nil, true) }
+  }
+
   mutating func schedule(_ now: Duration) {
     if deadline == nil, !isDue { deadline = now + interval }
   }

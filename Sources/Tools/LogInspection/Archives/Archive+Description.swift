@@ -7,14 +7,14 @@ package import RaftLogToolSupport
 import RaftRuntime
 
 extension ArchiveHistory {
-  /// The history with its type, such as `cluster 3f2a...`.
-  package var label: String { "\(isCluster ? "cluster" : "log") \(self)" }
+  /// The group with its type, such as `cluster 3f2a...`.
+  package var label: String { "\(isCluster ? "cluster" : "log") \(group)" }
 }
 
-extension Collection<ArchiveObject> {
+extension ArchiveChange {
   /// The number of objects and their total size.
   package var summary: String {
-    "\(TextFormat.count(count, "object", "objects")), \(TextFormat.bytes(reduce(0) { $0 + $1.size }))"
+    "\(TextFormat.count(count, "object", "objects")), \(TextFormat.bytes(bytes))"
   }
 }
 
@@ -38,14 +38,13 @@ extension Archive {
   /// or else the newest intact snapshot.
   package func holdsKeyspace(_ catalog: ArchiveCatalog) throws -> Bool {
     guard catalog.history.isCluster else { return false }
-    let newestFirst = catalog.objects.reversed()
-    for object in newestFirst.filter({ $0.kind == .entries })
-      + newestFirst.filter({ $0.kind == .snapshot })
-    {
-      do {
-        if let result = try holdsKeyspace(object, in: catalog) { return result }
-      } catch let error as ArchiveError where error.object != nil {
-        continue
+    for kind in [ArchiveObject.Kind.entries, .snapshot] {
+      for object in catalog.objects.reversed() where object.kind == kind {
+        do {
+          if let result = try holdsKeyspace(object, in: catalog) { return result }
+        } catch let error as ArchiveError where error.object != nil {
+          continue
+        }
       }
     }
     return false
@@ -59,7 +58,7 @@ extension Archive {
       return try SnapshotSummary.keyspace(in: content) != nil
     }
     var result: Bool?
-    try read(ClosedRange(object.indices), in: catalog) { entries in
+    try read(ClosedRange(catalog.indices(of: object)), in: catalog) { entries in
       guard let entry = entries.first(where: { $0.kind == .data }) else { return true }
       switch DecodedPayload(entry.payload, kind: entry.kind) {
       case .requests, .relocation, .sessionReset: result = true
@@ -77,9 +76,9 @@ extension ExitStatus {
     switch code {
     case .invalidLocation, .invalidTarget: self = .usage
     case .unreachable: self = .ioError
-    case .accessDenied, .foreign, .unsupported: self = .refused
+    case .accessDenied, .foreign, .forked, .unsupported: self = .refused
     case .empty, .notRestorable: self = .noLog
-    case .missing: self = .lost
+    case .missing, .incomplete: self = .lost
     case .corrupt: self = .corrupt
     }
   }

@@ -13,7 +13,7 @@ struct ArchiveInspection {
     let files = (try? CommandEnvironment.directory(options.path).list()) ?? []
     guard
       files.isEmpty && options.path.contains("://")
-        || files.contains(where: { $0.kind == .directory && ArchiveHistory($0.name) != nil })
+        || files.contains(where: { $0.kind == .directory && ArchiveHistory.isDirectory($0.name) })
           && !files.contains(where: { ManifestHeader.names.contains($0.name) })
     else { return nil }
     archive = try Archive(url: options.path)
@@ -28,8 +28,8 @@ struct ArchiveInspection {
   func list(to report: Report) throws {
     for catalog in try catalogs() {
       try report.addText([
-        Terminal.output.styled(catalog.history.label, .heading),
-        Self.row("KIND", "INDEX", "TERM", "SIZE", "ARCHIVED"),
+        Terminal.output.styled(Self.title(of: catalog), .heading),
+        Self.row("KIND", "INDEX", "TERM", "SIZE", "TIME"),
       ])
       for object in catalog.objects { try print(object, to: report) }
       try printSummary(of: catalog, to: report)
@@ -39,51 +39,49 @@ struct ArchiveInspection {
   /// Reads every object, and prints the damaged ones and the restore points that remain.
   ///
   /// - Returns: The exit status and the number of findings.
-  func verify(to report: Report) throws -> (ExitStatus, findings: Int) {
-    let catalogs = try catalogs()
-    let progress = ProgressLine("verifying")
-    let total = catalogs.flatMap(\.objects).reduce(0) { $0 + $1.size }
+  func verify(_ history: ArchiveHistory?, to report: Report) throws -> (ExitStatus, findings: Int) {
     var (status, findings, done) = (ExitStatus.clean, 0, 0)
-    func add(_ severity: ExitStatus, _ message: String, _ object: ArchiveObject?) throws {
-      (status, findings) = (max(status, severity), findings + 1)
+    func add(_ error: ArchiveError) throws {
+      (status, findings) = (max(status, ExitStatus(error.code)), findings + 1)
       try report.add("archiveFinding") { json in
-        json.field("file", object?.name)
-        json.field("detail", message)
+        json.field("file", error.object?.name)
+        json.field("detail", error.message)
       } text: {
-        [TextFormat.escaped(message)]
+        [TextFormat.escaped(error.message)]
       }
     }
+    var catalogs = try catalogs()
+    do throws(ArchiveError) {
+      catalogs = [try archive.select(history, from: catalogs)]
+    } catch {
+      guard history == nil else { throw error }
+      try add(error)
+      catalogs.removeAll(where: \.isAbandoned)
+    }
+    let progress = ProgressLine("verifying")
+    let total = catalogs.reduce(0) { $1.objects.reduce($0) { $0 + $1.size } }
     for var catalog in catalogs {
-      if catalog.base(for: catalog.lastIndex) == nil {
-        let problem = catalog.obstacle(to: catalog.lastIndex).reason
-        try add(
-          .lost,
-          "\(catalog.history.label): index \(catalog.lastIndex) cannot be restored: \(problem)", nil
-        )
-      }
-      var damaged: Set<ArchiveObject> = []
-      for object in catalog.objects {
-        do throws(ArchiveError) {
-          try archive.verify(object)
-        } catch {
-          guard error.object != nil || error.code == .unsupported else { throw error }
-          damaged.insert(object)
-          // An object that was listed and no longer exists has been pruned.
-          if error.code != .missing { try add(ExitStatus(error.code), error.message, object) }
-        }
-        done += object.size
+      let errors = try archive.verify(&catalog) { bytes in
+        done += bytes
         progress.show(done, of: total)
       }
-      catalog.remove(damaged)
-      try report.addText(["\(catalog.history.label): \(catalog.objects.summary) intact"])
+      progress.clear()
+      for error in errors { try add(error) }
+      let intact = catalog.objects.reduce(into: ArchiveChange()) { $0.add($1) }
+      try report.addText(["\(Self.title(of: catalog)): \(intact.summary) intact"])
       try printSummary(of: catalog, to: report)
     }
     return (status, findings)
   }
 
+  private static func title(of catalog: ArchiveCatalog) -> String {
+    "\(catalog.history)\(catalog.isAbandoned ? " (abandoned)" : "")"
+  }
+
   private func printSummary(of catalog: ArchiveCatalog, to report: Report) throws {
     try report.add("history") { json in
       json.field("history", catalog.history.description)
+      json.field("abandoned", catalog.isAbandoned)
       for (name, ranges) in [("restorePoints", catalog.restorePoints), ("gaps", catalog.gaps)] {
         json.objects(name, ranges) { $0.indices($1.lowerBound, $1.upperBound) }
       }
@@ -99,7 +97,7 @@ struct ArchiveInspection {
       json.indices(object.indices.lowerBound, object.last.index)
       json.field("term", object.last.term)
       json.field("bytes", object.size)
-      json.field("timeMilliseconds", object.time)
+      json.field("timeMilliseconds", object.times.upperBound.milliseconds)
     } text: {
       let first = object.kind == .entries ? "\(object.indices.lowerBound)-" : ""
       let retained =
@@ -107,7 +105,8 @@ struct ArchiveInspection {
         ? "" : "  retains \(RangeFormat.entries(ClosedRange(object.indices)))"
       let row = Self.row(
         "\(object.kind)", "\(first)\(object.last.index)", "\(object.last.term)",
-        TextFormat.bytes(object.size), LogTime(milliseconds: object.time).description)
+        TextFormat.bytes(object.size),
+        object.times.upperBound == .epoch ? "-" : "\(object.times.upperBound)")
       return [row + retained]
     }
   }

@@ -5,7 +5,7 @@ package import LogArchive
 package struct HistoryOption: ParsableArguments {
   @Option(
     help: .init(
-      "The archived history to use, as shown by `walinspect ls`. (default: the newest)",
+      "The side of a forked archive to use, as shown by `walinspect ls`.",
       valueName: "id"))
   package var history: String?
 

@@ -98,9 +98,18 @@ struct Dump: InspectCommand {
           guard let object = error.object else { throw error }
           try printer.report.flush()
           Output.printDiagnostic(error.message)
-          (status, next) = (max(status, ExitStatus(error.code)), object.last.index + 1)
+          (status, next) = (
+            max(status, ExitStatus(error.code)), catalog.indices(of: object).upperBound
+          )
         }
       }
+    }
+    if status == .clean {
+      try printer.report.flush()
+      let archived = catalog.archivedEntries(from: 1)
+      let run = archived.first { $0.upperBound >= range.indices.lowerBound }
+      try range.require(start: run?.lowerBound ?? catalog.lastIndex + 1, of: options.path)
+      try range.require(end: archived.last?.upperBound ?? 0, of: options.path)
     }
     return status
   }

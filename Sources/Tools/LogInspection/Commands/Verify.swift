@@ -19,12 +19,13 @@ struct Verify: InspectCommand {
       """)
 
   @OptionGroup var options: CommonOptions
+  @OptionGroup var history: HistoryOption
 
   func inspect(_ report: Report) throws -> ExitStatus {
     let assessment: Assessment
     do {
       if let archive = try ArchiveInspection(options) {
-        let (status, findings) = try archive.verify(to: report)
+        let (status, findings) = try archive.verify(history.value, to: report)
         try printVerdict(status, isLive: false, findings: findings, to: report)
         return status
       }

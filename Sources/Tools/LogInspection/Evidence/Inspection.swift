@@ -65,7 +65,7 @@ struct Inspection {
     }
     try self.init(path, directory, isDetached: false, depth: depth, label: label)
     if diagnosis.isUninitialized, !(allowsBootstrap && isNode) {
-      let isArchive = try directory.list().contains { ArchiveHistory($0.name) != nil }
+      let isArchive = try directory.list().contains { ArchiveHistory.isDirectory($0.name) }
       throw Self.noLog(
         path,
         isArchive

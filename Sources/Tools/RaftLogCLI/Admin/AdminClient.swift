@@ -14,6 +14,20 @@ struct ConnectionOptions: ParsableArguments {
     help: .init("The nodes' --client addresses, separated by commas.", valueName: "host:port,..."))
   var at: String
 
+  @OptionGroup var credentials: CredentialOptions
+
+  func validate() throws { try Self.validate(at) }
+
+  static func validate(_ addresses: String) throws {
+    let list = addresses.split(separator: ",", omittingEmptySubsequences: false)
+    guard list.allSatisfy({ PeerAddress.hostAndPort($0) != nil }) else {
+      throw ValidationError("--at must be a comma-separated list of HOST:PORT addresses.")
+    }
+  }
+}
+
+/// The passwords and certificates for the nodes' client ports.
+struct CredentialOptions: ParsableArguments {
   @Option(
     help: .init(
       """
@@ -44,14 +58,7 @@ struct ConnectionOptions: ParsableArguments {
     help: .init("The private key for --tls-cert (PEM).", valueName: "file"), completion: .file())
   var tlsKey: String?
 
-  fileprivate var addresses: [(host: String, port: Int)] {
-    at.split(separator: ",").compactMap { PeerAddress.hostAndPort($0) }
-  }
-
   func validate() throws {
-    guard addresses.count == at.split(separator: ",", omittingEmptySubsequences: false).count else {
-      throw ValidationError("--at must be a comma-separated list of HOST:PORT addresses.")
-    }
     guard (tlsCert == nil) == (tlsKey == nil), tlsCert == nil || tlsCa != nil else {
       throw ValidationError("A client certificate needs --tls-cert, --tls-key and --tls-ca.")
     }
@@ -68,8 +75,11 @@ struct AdminClient: Sendable {
 
   static let unexpectedReply = "unexpected reply; the server may not be a raftlog node"
 
-  init(_ options: ConnectionOptions) throws {
-    nodes = options.addresses.map { PeerAddress(id: 0, host: $0.host, port: $0.port) }
+  init(_ options: ConnectionOptions) throws { try self.init(at: options.at, options.credentials) }
+
+  init(at addresses: String, _ options: CredentialOptions) throws {
+    nodes = addresses.split(separator: ",").compactMap { PeerAddress.hostAndPort($0) }
+      .map { PeerAddress(id: 0, host: $0.host, port: $0.port) }
     let environment = ConfigReader(
       provider: EnvironmentVariablesProvider().prefixKeys(with: "raftlog"))
     func login(_ user: String, _ password: String?) -> [String]? {
@@ -114,8 +124,14 @@ struct AdminClient: Sendable {
     return reports + [await fetchStatus(of: leader)]
   }
 
-  private func fetchStatus(of node: PeerAddress) async -> NodeStatusReport {
+  /// With `isConfirmed`, the node first has to serve a linearizable read.
+  func fetchStatus(of node: PeerAddress, isConfirmed: Bool = false) async -> NodeStatusReport {
     do throws(ClientError) {
+      if isConfirmed,
+        case .error(let reason) = try await send(["DBSIZE"], to: node, timeout: .seconds(10))
+      {
+        throw ClientError(reason)
+      }
       let fields = try Self.parseStatus(try await send(["RAFT", "STATUS"], to: node))
       // A leader on another host may advertise a loopback address, for example.
       guard node.id == 0 || fields["id"] == "\(node.id)" else {

@@ -1,8 +1,13 @@
 import ArgumentParser
+import Dispatch
 import LogArchive
+import LogIO
 import LogInspection
 import LogRecovery
+import RaftClusterTools
+import RaftLog
 import RaftLogToolSupport
+import Synchronization
 
 #if canImport(FoundationEssentials)
   import FoundationEssentials
@@ -19,6 +24,10 @@ struct BackupCommand: RaftlogCommand {
       Run this command on the host of any member. The node or log may be running, and is not \
       modified. The backup has the newest snapshot and the committed entries. Repeat the command \
       with the same archive to add only the new data. See also `raftlog restore`.
+
+      The exit status is 0 only if the backup has every write that the directory shows as possibly \
+      acknowledged. It is 3 if some are missing, and 4 if the archive has a fork. A member may lag \
+      without knowing it, so pass --at, or check the printed time.
       """)
 
   @OptionGroup var data: DataOptions
@@ -31,12 +40,30 @@ struct BackupCommand: RaftlogCommand {
   @Option(
     help: .init(
       """
-      After the backup, delete the data that is needed only for restore points older than this, \
-      such as 7d.
+      Delete the data that only restore points older than this need, such as 7d. Ages count from \
+      the last entry.
       """, valueName: "duration"))
   var retention = "off"
 
+  @Option(
+    help: .init(
+      "First give up this side of a fork, as named by the error of an earlier backup.",
+      valueName: "id"))
+  var abandon: [String] = []
+
+  @Option(
+    help: .init(
+      "Require all writes that the cluster at these client addresses has acknowledged.",
+      valueName: "host:port,..."))
+  var at: String?
+
+  @OptionGroup var credentials: CredentialOptions
+
   func validate() throws {
+    try at.map(ConnectionOptions.validate)
+    if abandon.contains(where: { ArchiveHistory($0) == nil }) {
+      throw ValidationError("--abandon must be an ID that `walinspect ls` shows for the archive.")
+    }
     if retention != "off", TimeSpan(retention) == nil {
       throw ValidationError("--retention must be off, or a positive integer with ms, s, m, h or d.")
     }
@@ -45,33 +72,66 @@ struct BackupCommand: RaftlogCommand {
   func execute() throws -> ExitStatus {
     let archive = try Archive(url: to, outside: data.path)
     let progress = ProgressLine("backing up")
-    let backup = try archive.backUp(dataDirectory: data.path, progress: progress.show(fraction:))
+    let directory = try POSIXDirectory(path: data.path)
+    let age = TimeSpan(retention)?.duration
+    let job = BackupJob(directory, to: archive, retention: age, progress: progress.show(fraction:))
+    job.abandoned = abandon.compactMap { ArchiveHistory($0) }
+    if let at { try confirmCommit(of: job, with: AdminClient(at: at, credentials)) }
+    let isNew = (try? POSIXDirectory(path: archive.store.location)) == nil
+    defer { progress.clear() }
+    let backup = try job.run()
     progress.clear()
-    var catalog = backup.catalog
-    if let ended = backup.endedHistory {
-      try StandardOutput.line(
-        "The log was truncated or has no entries in common with history \(ended), so this is a "
-          + "full backup in a new history.")
-    }
     try StandardOutput.line(
-      "Backed up \(catalog.history.label) through index \(backup.lastIndex): "
+      "Backed up \(backup.catalog.history.label) through index \(backup.lastIndex): "
         + "added \(backup.added.summary).")
-    if let age = TimeSpan(retention)?.duration {
-      let now = Archive.now
-      try archive.prune(&catalog, before: now - min(now, UInt64(age / .milliseconds(1))))
-      let pruned = Set(backup.catalog.objects).subtracting(catalog.objects)
-      try StandardOutput.line("Pruned \(pruned.summary).")
-    }
-    for line in catalog.summary { try StandardOutput.line(line) }
+    if backup.time > .epoch { try StandardOutput.line("The last entry is from \(backup.time).") }
+    if age != nil { try StandardOutput.line("Pruned \(backup.pruned.summary).") }
+    for line in backup.catalog.summary { try StandardOutput.line(line) }
+    if isNew, !directory.belongsToRoot { warnIfOwnedByRoot(archive.store.location) }
     return .clean
   }
+
+  /// Takes the commit index from a node that has just served a linearizable read.
+  private func confirmCommit(of job: BackupJob, with client: AdminClient) throws {
+    var problems: [String] = []
+    for node in client.nodes {
+      let report = blocking { await client.fetchStatus(of: node, isConfirmed: true) }
+      if let commit = report["commit"].flatMap({ LogIndex($0) }),
+        let group = report["cluster"].flatMap({ UID($0) }),
+        let epoch = report["epoch"].flatMap({ UInt64($0) })
+      {
+        return (job.committed, job.epoch, job.group) = (commit, epoch, group)
+      }
+      problems.append(
+        "\(node.address): \(report.error?.description ?? AdminClient.unexpectedReply)")
+    }
+    throw CommandFailure(
+      .ioError,
+      "cannot confirm the commit index (\(problems.joined(separator: "; "))); omit --at to back up "
+        + "what the directory has")
+  }
+}
+
+/// Warns about a directory that a service without privileges cannot use.
+func warnIfOwnedByRoot(_ path: String) {
+  guard (try? POSIXDirectory(path: path))?.belongsToRoot == true else { return }
+  StandardError.line(
+    "warning: \(path) belongs to root; if the service runs as another user, run `chown -R` on it")
 }
 
 extension Archive {
   /// Creates an archive, unless it would be lost together with a data directory.
   init(url: String, outside dataDirectory: String) throws(ArchiveError) {
     try self.init(url: url)
-    guard store is DirectoryArchiveStore, isPath(store.location, within: dataDirectory) else {
+    guard store is DirectoryArchiveStore else { return }
+    // Resolving links accesses the archive's file system, which must not keep a node from starting.
+    let isInside = Atomic(false)
+    let done = DispatchSemaphore(value: 0)
+    _ = BlockingThread.start { [path = store.location] in
+      isInside.store(isPath(path, within: dataDirectory), ordering: .releasing)
+      done.signal()
+    }
+    guard done.wait(timeout: .now() + 1) == .success, isInside.load(ordering: .acquiring) else {
       return
     }
     throw ArchiveError(

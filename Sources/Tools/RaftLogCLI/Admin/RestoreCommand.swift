@@ -1,5 +1,6 @@
 import ArgumentParser
 import LogArchive
+import LogIO
 import LogInspection
 import RESPKeyspace
 import RaftLog
@@ -76,23 +77,26 @@ struct RestoreCommand: RaftlogCommand {
     var restore = Restore(from: archive, catalog: catalog)
     (restore.id, restore.address) = (id, address)
     restore.clusterName = clusterName?.description
-    if isServer { restore.finalCommand = SessionReset(time: Archive.now).encoded }
+    if isServer { restore.finalCommand = SessionReset(time: wallClockNow()).encoded }
     if let toIndex { restore.index = toIndex }
-    if let time = toTime?.milliseconds {
-      let timestamp = { (entry: Entry) in entry.kind == .data ? entry.time.milliseconds : nil }
-      restore.index = try archive.index(
-        at: time, in: catalog, timestamp: isServer ? timestamp : nil)
-    }
-    if history.value == nil, catalog.history.timeline > 1 {
-      StandardError.line(
-        "Using the newest history. `walinspect ls` lists the others, for --history."
-      )
-    }
+    if let toTime { restore.index = try archive.index(at: toTime, in: catalog) }
     let progress = ProgressLine("restoring")
     let group = try restore.run(dataDirectory: data.path, progress: progress.show(fraction:))
     progress.clear()
     try StandardOutput.line(
       "Restored \(catalog.history.label) through index \(restore.index) into \(data.path).")
+    try? archive.read(restore.index...restore.index, in: catalog) { entries in
+      try StandardOutput.line("The last entry is from \(entries[0].time).")
+      return false
+    }
+    warnIfOwnedByRoot(data.path)
+    if isServer {
+      let selection = history.value.map { " --history \($0)" } ?? ""
+      StandardError.line(
+        "warning: keys and stream records that have passed their expiry or age limit are deleted "
+          + "when the node starts; `walinspect dump \(from)\(selection) --payload --key PATTERN` "
+          + "shows the archived commands that wrote them")
+    }
     if catalog.history.isCluster {
       let name = clusterName?.option ?? ""
       try StandardOutput.line(

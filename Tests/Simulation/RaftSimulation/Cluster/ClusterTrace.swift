@@ -28,6 +28,7 @@ package typealias ClusterObserver = (ClusterTraceEvent) -> Void
 extension NodeEvent {
   var traceName: String {
     switch self {
+    case .removalReported(let isRemoved): "removal reported: \(isRemoved)"
     case .received: "receive"
     case .deadline: "timeout"
     case .propose: "propose"
