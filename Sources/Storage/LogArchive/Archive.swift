@@ -80,7 +80,7 @@ public struct Archive: Sendable {
           guard ArchiveHistory.isOldDirectory(name.prefix { $0 != "/" }) else { return }
           throw ArchiveError(
             .unsupported,
-            "\(store.location) has an unsupported older format; read it with the version that wrote "
+            "\(store.location) has an old, unsupported format; read it with the version that wrote "
               + "it, and use a new location for new backups")
         }
         let group = object.history.with(epoch: 0)

@@ -136,7 +136,7 @@ import Testing
     }
   }
 
-  @Test func pruningKeepsTheOlderBaseIfTheNewerOneIsCorrupt() async throws {
+  @Test func pruningKeepsTheOlderBaseUntilACorruptOneIsReplaced() async throws {
     let cluster = try cluster(nodes: 1) { $0.archive?.retention = .seconds(4) }
     for _ in 0..<2 {
       try await writeAndSnapshot(cluster, rounds: 1)
@@ -145,9 +145,17 @@ import Testing
     let catalog = try await Archive(store: store).catalog()
     let bases = catalog.objects.filter { $0.kind == .snapshot && $0.last.index > 0 }
     for base in bases { try store.put(base.name, size: 0) { nil } }
-    cluster.advance(by: .seconds(6))
-    #expect(try await restorePoints == [0...commit(cluster)] && !bases.isEmpty)
-    #expect(try await archiveStatus(cluster).error?.contains("is corrupt") == true)
+    let (archive, last) = (Archive(store: store), try await commit(cluster))
+    var errors = ""
+    for _ in 0..<60 {
+      cluster.advance(by: .milliseconds(100))
+      var intact = try await archive.catalog()
+      _ = try archive.verify(&intact)
+      #expect(intact.base(for: last) != nil)
+      errors += try await archiveStatus(cluster).error ?? ""
+    }
+    #expect(errors.contains("is corrupt"))
+    #expect(try await archive.verify().restorePoints == [last...last])
   }
 
   @Test func historyContinuesAfterAnOutageOfMoreTermsThanTheLogRemembers() async throws {
