@@ -192,6 +192,15 @@ import Testing
     #expect(shell.run("XLEN s") == ":0")
   }
 
+  @Test mutating func recordWithAReusedIDDoesNotInheritAnAge() {
+    for line in ["XADD s 9000000 f v", "XADD s * f v", "XTRIM s MAXLEN 0", "XSETID s 8000000"] {
+      _ = shell.run(line)
+    }
+    shell.time = 20_000
+    for line in ["XADD s * f v", "XRETENTION SET s MAXAGE 5"] { _ = shell.run(line) }
+    #expect(shell.run("XLEN s") == ":1")
+  }
+
   @Test mutating func policyOfAStreamReplacesTheDefault() {
     for id in 1...4 { for key in ["s", "t"] { _ = shell.run("XADD \(key) \(id) f v") } }
     shell.expect(

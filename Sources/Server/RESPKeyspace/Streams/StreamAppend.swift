@@ -78,6 +78,8 @@ extension Keyspace {
     return try modifyStream(append.key) { (stream, usage) throws(CommandError) in
       let id = try stream.lastID.nextEntryID(append.idSpecifier, at: time)
       stream.append(StreamRecord(id: id, location: location), &usage)
+      // `XSETID` has lowered the last ID, so the mark would give its age to this record.
+      if let mark = stream.ageMark, id <= mark.id { stream.ageMark = nil }
       if case .automatic = append.idSpecifier, id.milliseconds > time, stream.ageMark == nil {
         stream.ageMark = (id, Int64(time))
       }
