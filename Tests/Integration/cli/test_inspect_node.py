@@ -98,9 +98,10 @@ def test_readers_report_a_pending_loss_record(member):
         member.log.read(status=Exit.CORRUPT),
         walinspect("salvage", member.log, "--to", "-", status=Exit.CORRUPT),
         walinspect("diff", member.log, member.log, status=Exit.CORRUPT),
-        raftlog("backup", "--data", member.log, "--to", "archive", status=Exit.CORRUPT),
     ):
         assert "loss record is pending" in result.stderr, result
+    backup = raftlog("backup", "--data", member.log, "--to", "archive", status=Exit.FILE_MISSING)
+    assert "may have lost acknowledged entries" in backup.stderr
 
 
 def test_only_member_is_not_clean_while_it_refuses_to_start(cluster):
