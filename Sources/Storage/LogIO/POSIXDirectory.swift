@@ -193,7 +193,12 @@ public final class POSIXDirectory: StorageDirectory {
     let prefix = FilePath(path).removingLastComponent().string
     let parent = prefix.isEmpty ? "." : prefix
     if parent != path { try makeDirectories(parent) }
-    let directory = try POSIXDirectory(path: parent)
+    let directory: POSIXDirectory
+    do {
+      directory = try POSIXDirectory(path: parent)
+    } catch {
+      throw StorageError(.makeDirectory, path: path, errno: error.errno)
+    }
     let name = FilePath(path).lastComponent?.string ?? path
     try directory.makeDirectory(name, mode: isPrivate ? 0o700 : 0o755)
     try directory.sync(nil)
