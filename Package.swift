@@ -106,7 +106,7 @@ let package = Package(
       "Sources/Storage/LogStorage", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
       collections("DequeModule"), logging, lifecycle, system),
     module(
-      "Sources/Storage/LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
+      "Sources/Storage/LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
       forS3("AsyncHTTPClient", in: "async-http-client"), forS3("Crypto", in: "swift-crypto"),
       forS3("NIOCore", in: "swift-nio"), forS3("NIOHTTP1", in: "swift-nio"),
       forS3("NIOPosix", in: "swift-nio"), forS3("NIOSSL", in: "swift-nio-ssl")),

@@ -356,12 +356,14 @@ def test_invalid_responses_are_errors(proxy, minio, source, monkeypatch):
     ]
     for is_affected, responses in [
         (lambda request: "list-type" in request.target, anywhere + listings),
-        (lambda request: "range" in request.headers, anywhere),
         (lambda request: request.method == "PUT", [*anywhere, reply(200, "<html>Welcome</html>")]),
+        # A backup reads the old objects after it has stored the new ones.
+        (lambda request: "range" in request.headers, anywhere),
     ]:
+        assert minio.objects() == before
         for response in responses:
             print(response[:100])
             proxy.intercept = lambda request, a=is_affected, r=response: r if a(request) else None
             message = backup(source, status=Exit.IO_ERROR).stderr
             assert "is unavailable" in message and message.strip().isprintable()
-    assert minio.objects() == before
+    assert minio.objects().items() >= before.items()
