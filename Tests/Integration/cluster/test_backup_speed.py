@@ -85,8 +85,9 @@ def test_memory_to_list_and_prune_200_000_objects(log, scratch):
     log.append(["first"])
     run(*backup)
     (file,) = archive.glob("*/entries-*")
+    name, contents = str(file.relative_to(archive)), file.read_bytes()
     for milliseconds in range(200_000):
-        (archive / with_time(str(file.relative_to(archive)), milliseconds)).touch()
+        (archive / with_time(name, milliseconds)).write_bytes(contents)
     run("raftlog", "trim", "--data", log, "--through", 1)
     for command in ["walinspect", "ls", archive], backup, [*backup, "--retention=1ms"]:
         log.append(["more"])
