@@ -318,6 +318,8 @@ final class BackupRun: @unchecked Sendable {
     for site in sites {
       let leader = try site.heal()
       write(on: leader, of: site)
+      // The histories differ only once the leader has this write on its own disk.
+      advance(by: .milliseconds(50))
       site.request(on: leader) { try await $0.takeSnapshot() }
       if try backUp(leader, of: site) != nil, site !== sites[0] { oracle.fail("a fork succeeded") }
       for node in site.cluster.nodes where site !== chosen { site.cluster.kill(node) }
