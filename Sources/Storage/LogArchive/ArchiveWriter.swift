@@ -365,8 +365,9 @@ package struct ArchiveWriter {
     while let base = catalog.oldestNeededBase(at: time, through: lastIndex, keeping: first) {
       let expired = expiredPositions(before: base, at: time)
       guard let first = expired.first else { break }
-      // Entries without a base are of no use for a restore.
-      if catalog.listing.objects[first].isBase, try !verify(base, through: base.last.index) {
+      // Entries without a base are of no use for a restore. A fork can keep an older base, though.
+      let replacesBase = catalog.listing.objects[first].isBase || base != catalog.bases.first
+      if replacesBase, try !verify(base, through: base.last.index) {
         continue
       }
       var attempted: [Int] = []
