@@ -1,6 +1,7 @@
 import LogFormat
 import LogStorage
 import RaftLogTesting
+import SimulatedIO
 import Testing
 
 /// Tests the times of replicated entries, with clocks that are wrong.
@@ -113,6 +114,52 @@ import Testing
     #expect(try await errorOfNextEntry(after: .seconds(2)) == 0)
     try await cluster.run { try await cluster[leader].transferLeadership(to: follower) }
     #expect(try await errorOfNextEntry(after: .zero) == 0)
+  }
+
+  /// All clocks are fast, and two are corrected while the third node is away. Once the other two have
+  /// led for a while, no restart or election may bring the error back.
+  @Test(arguments: 1...300 as ClosedRange<UInt64>) func correctionIsPermanent(seed: UInt64)
+    async throws
+  {
+    let cluster = try TestCluster(seed: seed) {
+      ReplicatedLog(codec: .json(Int.self), configuration: $0)
+    }
+    var random = SplitMix64(seed: seed)
+    var errors = Array(repeating: random.pick(from: [3000, 20_000, Self.month])!, count: 4)
+    func wait(_ milliseconds: Int...) throws {
+      for node in cluster.nodes where cluster.isUp(node) {
+        cluster.host(of: node).setWallClockError(milliseconds: errors[Int(node)])
+      }
+      cluster.advance(
+        by: .milliseconds(random.pick(from: milliseconds)! + .random(in: 0..<50, using: &random)))
+    }
+    try wait(3000)
+    try await cluster.run { _ = try await cluster[1].append(0) }
+    cluster.isolate(3)
+    let stopped = [1, 2].filter { (_: NodeID) in Bool.random(using: &random) }
+    for node in stopped { cluster.kill(node) }
+    try wait(0, 2000, 25_000)
+    (errors[1], errors[2]) = (0, 0)
+    for node in stopped { try cluster.restart(node) }
+    try wait(4000, 25_000)
+    for _ in 1...5 {
+      let (absent, restarted) = (
+        random.pick(from: cluster.nodes)!, random.pick(from: cluster.nodes)!
+      )
+      cluster.heal()
+      cluster.isolate(absent)
+      if Bool.random(using: &random) {
+        cluster.kill(restarted)
+        try cluster.restart(restarted)
+      }
+      try wait(0, 300, 6000)
+      let log = cluster[absent % 3 + 1]
+      let entry = try? await cluster.run {
+        try await log.entries(from: .index(log.append(0))).first { _ in true }
+      }
+      let now = LogTime(milliseconds: UInt64(SimulatedHost.wallClockStart)) + cluster.now
+      try #require(entry?.time ?? now < now + .seconds(1))
+    }
   }
 
   @Test(arguments: [month, -month]) func learnerFollowsTheClockOfASoleVoter(error: Int) async throws

@@ -16,61 +16,75 @@ package struct ClockBounds: Hashable, Sendable {
   }
 }
 
+/// A reading of a `LogClock`, as it is sent to a peer.
+package struct ClockReading: Hashable, Sendable {
+  package var time = LogTime.epoch
+  /// The timeline of `time`, or 0 if it belongs to none.
+  package var timeline: UInt64 = 0
+
+  package init() {}
+  init(time: LogTime, timeline: UInt64) { (self.time, self.timeline) = (time, timeline) }
+}
+
 /// Supplies the times of new entries. Raft itself never uses them.
 ///
 /// The time advances from the last leader's by the monotonic clock, or to the time that a quorum of
 /// the voters' clocks has reached, if that is later. It steps back only if a quorum is more than a
 /// second behind it. A minority of wrong clocks therefore cannot move it in either direction.
+///
+/// A *timeline* is a period without a step of more than a second. Its ID tells a late message, which
+/// must not move a follower's clock back, from a correction, which must.
 package struct LogClock: Sendable {
   /// The log's time minus the monotonic time, in milliseconds.
   package private(set) var offset: Int64
   package var bounds = ClockBounds() { didSet { applyBounds() } }
   /// When a leader's time last stepped back. Clocks that were read earlier have been corrected since.
   package private(set) var lastCorrection = Duration.zero
-  /// The latest time that the log or a leader has shown since then.
-  private var reportedTime: LogTime
+  /// The timeline of the last leader, or 0 after a restart.
+  private var timeline: UInt64 = 0
+  /// Whether the time has not stepped since it was taken from that timeline.
+  private var isOnTimeline = false
 
   /// Creates a clock that continues from the last time in the log.
   package init(continuing time: LogTime, at now: Duration) {
     offset = Int64(time.milliseconds) - now.totalMilliseconds
-    reportedTime = time
   }
 
-  /// Follows the time in a leader's message. The message may be late, so only a step back from
-  /// earlier messages moves this clock back.
-  mutating func follow(leader time: LogTime, at now: Duration) {
-    if time < reportedTime, time + .seconds(1) < reportedTime {
-      self = LogClock(continuing: time, at: now)
-      lastCorrection = now
+  /// Follows the time in a leader's message.
+  mutating func follow(_ leader: ClockReading, at now: Duration) {
+    let reported = Int64(leader.time.milliseconds) - now.totalMilliseconds
+    if leader.timeline != timeline, reported + Int64(LogTime.stepBackMin) < offset {
+      (bounds, lastCorrection) = (ClockBounds(), now)
     }
-    advance(to: time, at: now)
+    offset = isOnTimeline && leader.timeline == timeline ? max(offset, reported) : reported
+    (timeline, isOnTimeline) = (leader.timeline, true)
+    applyBounds()
   }
 
-  /// Steps back to a time that the leader's clock is known not to have passed.
-  package mutating func limit(to time: LogTime, at now: Duration) {
-    guard self.time(at: now) > time + .seconds(1) else { return }
-    offset = Int64(time.milliseconds) - now.totalMilliseconds
-    applyBounds()
+  /// Takes the time from a peer whose log is at least as new, if no leader has supplied it yet.
+  package mutating func catchUp(with peer: ClockReading, at now: Duration) {
+    guard timeline == 0 else { return }
+    // Rounding must not let two restarted nodes push each other forward.
+    peer.timeline == 0 ? advance(to: peer.time - .milliseconds(1), at: now) : follow(peer, at: now)
   }
 
   /// Continues from a time that the log is known to have reached, if that is later.
   mutating func advance(to time: LogTime, at now: Duration) {
-    reportedTime = max(reportedTime, time)
-    offset = max(offset, Int64(time.milliseconds) - now.totalMilliseconds)
+    move(to: max(offset, Int64(time.milliseconds) - now.totalMilliseconds))
     applyBounds()
   }
 
-  /// Catches up with a peer whose clock has kept running while this node was down.
-  package mutating func catchUp(to time: LogTime, at now: Duration) {
-    guard time > self.time(at: now) + .seconds(1) else { return }
-    offset = Int64(time.milliseconds) - now.totalMilliseconds
-    applyBounds()
+  /// Returns the reading for a message that this node sends as the leader.
+  mutating func lead(in term: Term, at now: Duration) -> ClockReading {
+    if !isOnTimeline {
+      // Only one node leads in a term, and only during one boot.
+      (timeline, isOnTimeline) = (max(term &<< 24, timeline &+ 1), true)
+    }
+    return reading(at: now)
   }
 
-  /// Returns the time for a message that this node sends as the leader.
-  mutating func lead(at now: Duration) -> LogTime {
-    reportedTime = time(at: now)
-    return reportedTime
+  package func reading(at now: Duration) -> ClockReading {
+    ClockReading(time: time(at: now), timeline: isOnTimeline ? timeline : 0)
   }
 
   package func time(at now: Duration) -> LogTime {
@@ -78,8 +92,13 @@ package struct LogClock: Sendable {
   }
 
   private mutating func applyBounds() {
-    if let lower = bounds.lower, offset < lower { offset = lower }
-    if let upper = bounds.upper, offset > upper + Int64(LogTime.stepBackMin) { offset = upper }
+    if let lower = bounds.lower, offset < lower { move(to: lower) }
+    if let upper = bounds.upper, offset > upper + Int64(LogTime.stepBackMin) { move(to: upper) }
+  }
+
+  private mutating func move(to target: Int64) {
+    if (target &- offset).magnitude > LogTime.stepBackMin { isOnTimeline = false }
+    offset = target
   }
 }
 

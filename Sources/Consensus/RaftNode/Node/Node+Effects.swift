@@ -167,7 +167,8 @@ extension Node {
     case .append(let request):
       guard let batches = request.entries.map({ batchesToSend($0.indices, with: attachment) }) ?? []
       else { return }
-      effect = .send(Packet(envelope, batches: batches, time: clock.lead(at: now)))
+      effect = .send(
+        Packet(envelope, batches: batches, clock: clock.lead(in: envelope.term, at: now)))
     case .propose:
       guard case .entries(let entries) = attachment else {
         preconditionFailure("the current event does not carry the proposal to forward")

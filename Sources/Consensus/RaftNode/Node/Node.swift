@@ -365,7 +365,7 @@ package struct Node: ~Copyable {
     case .append:
       step(.received(packet.envelope), with: .packet(packet))
       guard packet.envelope.term == term, core.leaderHint == peer else { return }
-      clock.follow(leader: packet.time, at: now)
+      clock.follow(packet.clock, at: now)
     default:
       step(.received(packet.envelope), with: .packet(packet))
       if case .chunkReply(let reply) = packet.envelope.message { repairer.receive(reply, state) }

@@ -31,7 +31,7 @@ package import LogFormat
 ///               n  cluster name, UTF-8
 ///               8  sender's wall clock
 ///               8  `requestTime`
-///              24  `logTime`, and the term and index of the sender's last entry
+///              32  `logClock`, and the term and index of the sender's last entry
 package struct Hello: Hashable, Sendable {
   static let magic: UInt32 = 0x4948_4C52  // "RLHI"
   private static let fixedBytes = 68
@@ -39,12 +39,12 @@ package struct Hello: Hashable, Sendable {
   package static let bootsMax = 16
   /// The maximum encoded size in bytes.
   package static let bytesMax =
-    fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 64 + 1 + ClusterName.bytesMax
+    fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 72 + 1 + ClusterName.bytesMax
   /// The maximum length of the address in bytes. A longer address is omitted from the handshake,
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
   /// The protocol versions that this build supports.
-  package static let supportedVersions: ClosedRange<UInt16> = 7...7
+  package static let supportedVersions: ClosedRange<UInt16> = 8...8
 
   package var versions: ClosedRange<UInt16>
   package var identity: PeerIdentity
@@ -77,9 +77,9 @@ package struct Hello: Hashable, Sendable {
   /// The monotonic time in milliseconds at which the connecting node sent its handshake. A reply
   /// repeats it, so that the connecting node can tell how old `clock` may be.
   package var requestTime: Int64 = 0
-  /// The time of the sender's `LogClock`, or the epoch if its log is not open.
-  package var logTime = LogTime.epoch
-  /// The sender's last entry, from which `logTime` has advanced.
+  /// The sender's `LogClock`, or the epoch if its log is not open.
+  package var logClock = ClockReading()
+  /// The sender's last entry, from which `logClock` has advanced.
   package var lastEntry = LogPosition()
   /// The sender's address, or an empty string. A recipient that has no address for the sender uses
   /// this one to connect back.
@@ -125,9 +125,11 @@ package struct Hello: Hashable, Sendable {
     writer.u64(excludingConfiguration)
     writer.u64(UInt64(stateBytesMax ?? 0))
     writer.clusterName(clusterName)
-    writer.u64(clock.milliseconds)
+    writer.u64(min(clock, .max).milliseconds)
     writer.u64(UInt64(bitPattern: requestTime))
-    for value in [logTime.milliseconds, lastEntry.term, lastEntry.index] { writer.u64(value) }
+    for value in [logClock.time.milliseconds, logClock.timeline, lastEntry.term, lastEntry.index] {
+      writer.u64(value)
+    }
     let checksum = writer.crc32c(4..<writer.count)
     writer.replace(at: 0, with: checksum)
     return writer.finish()
@@ -176,7 +178,8 @@ package struct Hello: Hashable, Sendable {
     clusterName = try reader.clusterName()
     clock = LogTime(milliseconds: try reader.counter())
     requestTime = Int64(bitPattern: try reader.u64())
-    logTime = LogTime(milliseconds: try reader.counter())
+    logClock.time = LogTime(milliseconds: try reader.counter())
+    logClock.timeline = try reader.u64()
     lastEntry = LogPosition(term: try reader.counter(), index: try reader.counter())
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "handshake has trailing bytes", at: reader.offset)

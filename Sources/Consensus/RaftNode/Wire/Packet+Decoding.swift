@@ -26,12 +26,12 @@ extension Packet {
     let attachment = bytes[end..<bytes.count]
     var reader = PacketReader(bytes[Self.headerBytes..<end].span)
     var batches: [Batch] = []
-    var (chunk, time) = (Bytes(), LogTime.epoch)
+    var (chunk, clock) = (Bytes(), ClockReading())
     let message: Message
     switch header.kind {
     case .append:
       let (request, last) = try reader.append()
-      time = try reader.logTime()
+      clock = try reader.clockReading()
       batches = try Self.batches(attachment, group)
       message = .append(try request.with(batches, through: last))
     case .snapshot, .segment:
@@ -64,7 +64,7 @@ extension Packet {
     }
     self.init(
       Envelope(from: header.from, to: header.to, term: header.term, message), batches: batches,
-      chunk: chunk, time: time)
+      chunk: chunk, clock: clock)
   }
 
   private static func batches(

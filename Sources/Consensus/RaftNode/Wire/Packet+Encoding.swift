@@ -26,7 +26,10 @@ extension Packet {
     var writer = ByteWriter(capacity: Self.headerBytes + 256)
     writer.fill(0, count: Self.headerBytes)
     let kind = writer.message(envelope.message, chunk)
-    if kind == .append { writer.u64(time.milliseconds) }
+    if kind == .append {
+      writer.u64(clock.time.milliseconds)
+      writer.u64(clock.timeline)
+    }
     let fields = writer.count - Self.headerBytes
     precondition(fields <= Self.fieldBytesMax, "message fields are too large: \(fields) bytes")
     writer.replace(at: 4, with: Self.version)

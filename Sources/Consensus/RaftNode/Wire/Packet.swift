@@ -32,7 +32,7 @@ package import Raft
 ///                        first contact index, acknowledged position?,
 ///                        read round, last index or 0,
 ///                        u32 election timeout in milliseconds, u8 is timed,
-///                        if timed: leader's time; time of the log in milliseconds
+///                        if timed: leader's time; time of the log in milliseconds, timeline
 ///      6 append reply    u8 result, result fields, epoch, read round,
 ///                        u8 has space report, if so: space report, u8 is timed,
 ///                        if timed: leader's time, vote lease, write latency,
@@ -73,10 +73,10 @@ package struct Packet: Sendable {
     let envelope: Envelope
     let batches: [Batch]
     let chunk: Bytes
-    let time: LogTime
+    let clock: ClockReading
 
-    init(_ envelope: Envelope, _ batches: [Batch], _ chunk: Bytes, _ time: LogTime) {
-      (self.envelope, self.batches, self.chunk, self.time) = (envelope, batches, chunk, time)
+    init(_ envelope: Envelope, _ batches: [Batch], _ chunk: Bytes, _ clock: ClockReading) {
+      (self.envelope, self.batches, self.chunk, self.clock) = (envelope, batches, chunk, clock)
     }
   }
 
@@ -90,13 +90,14 @@ package struct Packet: Sendable {
   package var batches: [Batch] { contents.batches }
   /// The file data of a chunk message. It is empty for other messages.
   package var chunk: Bytes { contents.chunk }
-  /// The time of the leader's `LogClock` when it sent an AppendEntries request.
-  package var time: LogTime { contents.time }
+  /// The leader's `LogClock` when it sent an AppendEntries request.
+  package var clock: ClockReading { contents.clock }
 
   package init(
-    _ envelope: Envelope, batches: [Batch] = [], chunk: Bytes = Bytes(), time: LogTime = .epoch
+    _ envelope: Envelope, batches: [Batch] = [], chunk: Bytes = Bytes(),
+    clock: ClockReading = ClockReading()
   ) {
-    contents = Contents(envelope, batches, chunk, time)
+    contents = Contents(envelope, batches, chunk, clock)
   }
 }
 

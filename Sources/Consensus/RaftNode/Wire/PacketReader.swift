@@ -35,7 +35,12 @@ struct PacketReader: ~Escapable {
   }
 
   @_lifetime(self: copy self)
-  mutating func logTime() throws(FormatError) -> LogTime {
+  mutating func clockReading() throws(FormatError) -> ClockReading {
+    ClockReading(time: try logTime(), timeline: try reader.u64())
+  }
+
+  @_lifetime(self: copy self)
+  private mutating func logTime() throws(FormatError) -> LogTime {
     LogTime(milliseconds: try reader.counter())
   }
 

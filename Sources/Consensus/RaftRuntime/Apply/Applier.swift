@@ -185,6 +185,7 @@ package final class Applier: @unchecked Sendable {
     case .comparison(let id):
       let handler = digestHandlers.withLock { $0.removeValue(forKey: id) }
       handler?(Result { try captureDigest(of: state, at: index) })
+    case .tick: break
     case .initialState(let bytes):
       if index == 1 { _ = try restore(state, from: StateReader(bytes), at: 0) }
     }

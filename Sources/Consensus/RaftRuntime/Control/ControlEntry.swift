@@ -16,6 +16,8 @@ package enum ControlEntry: Hashable, Sendable {
   /// Marks the point at which the members that expect this comparison capture their states. It
   /// changes nothing.
   case comparison(id: UInt64)
+  /// Records only its own time and epoch.
+  case tick
 
   package init(decoding bytes: Bytes) throws(FormatError) {
     var reader = ByteReader(bytes.span)
@@ -24,6 +26,7 @@ package enum ControlEntry: Hashable, Sendable {
     case 2: self = .version(try reader.version())
     case 3: self = .initialState(bytes[1..<bytes.count])
     case 4: self = .comparison(id: try reader.u64())
+    case 5: self = .tick
     case let type:
       throw FormatError(.unsupported, "unknown control entry \(type); upgrade this node")
     }
@@ -44,6 +47,7 @@ package enum ControlEntry: Hashable, Sendable {
     case .comparison(let id):
       writer.u8(4)
       writer.u64(id)
+    case .tick: writer.u8(5)
     }
     return writer.finish()
   }
@@ -52,7 +56,7 @@ package enum ControlEntry: Hashable, Sendable {
   func options(fence: Term?) -> ProposalOptions {
     let use: SpaceUse =
       switch self {
-      case .retention, .comparison: .deletion
+      case .retention, .comparison, .tick: .deletion
       default: .growth
       }
     return ProposalOptions(fence: fence, kind: .control, spaceUse: use)

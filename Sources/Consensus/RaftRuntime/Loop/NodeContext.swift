@@ -19,6 +19,9 @@ protocol NodeContext: AnyObject, Sendable {
   /// stage is `member`.
   func step(_ event: consuming NodeEvent)
 
+  /// Appends an entry that changes nothing, if this node leads. A failure is ignored.
+  func proposeTick()
+
   /// Halts the node because its state machine threw an error.
   func stateMachineFailed(_ reason: String)
 

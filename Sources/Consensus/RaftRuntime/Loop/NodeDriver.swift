@@ -177,6 +177,11 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     }
   }
 
+  func proposeTick() {
+    guard let term = stage.member?.node.term else { return }
+    proposals.submit(ProposalQueue.Item([ControlEntry.tick], fence: term) { _ in }, context: self)
+  }
+
   private func runPeriodicTasks() {
     guard let member = stage.member else { return }
     reporter.record(member.node.status, member.storage)

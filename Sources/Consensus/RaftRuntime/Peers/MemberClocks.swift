@@ -9,12 +9,12 @@ import RaftNode
 struct MemberClocks {
   private struct Reading {
     let offsets: ClosedRange<Int64>
-    /// The monotonic millisecond of the request, and the time of the reply.
-    let start: Int64, time: Duration
+    /// The monotonic millisecond of the request.
+    let start: Int64
   }
 
-  /// A clock is unknown once its reading is this old.
-  private static let lifetime = Duration.seconds(5)
+  /// A clock is unknown once its reading is this many milliseconds old.
+  private static let lifetime: Int64 = 5000
 
   private var readings: [NodeID: Reading] = [:]
 
@@ -25,14 +25,14 @@ struct MemberClocks {
   mutating func record(_ time: LogTime, of node: NodeID, since start: Int64, at now: Duration)
     -> Bool
   {
-    readings = readings.filter { now < $0.value.time + Self.lifetime }
+    readings = readings.filter { $0.value.start > now.totalMilliseconds - Self.lifetime }
     let (clock, end) = (Int64(min(time, .max).milliseconds), now.totalMilliseconds)
     var offsets = clock - end...clock - min(max(start, 0), end)
     // Keep the precision of an earlier reading with a shorter round trip, unless the clock has moved.
     if let known = readings[node]?.offsets, known.overlaps(offsets) {
       offsets = offsets.clamped(to: known)
     }
-    let reading = Reading(offsets: offsets, start: start, time: now)
+    let reading = Reading(offsets: offsets, start: min(start, end))
     return readings.updateValue(reading, forKey: node) == nil
   }
 

@@ -24,6 +24,7 @@ final class PeerManager: @unchecked Sendable {
   private var addresses: AddressBook
   private var registry = PeerRegistry()
   private var clocks = MemberClocks()
+  private var lastCorrection = Duration.zero
   /// Whether this node is the only voter, so that its clock alone sets the time.
   private(set) var isAlone = false
   /// `time` minus the monotonic time, in milliseconds.
@@ -129,9 +130,23 @@ final class PeerManager: @unchecked Sendable {
     let quorum = member.node.status.configuration.configuration.quorum
     let bounds = clocks.bounds(of: quorum, since: member.clock.lastCorrection)
     isAlone = quorum.voteResult { $0 == localID } == .won
+    let previous = member.clock.offset
     // A node that is not a voter may be replaying a configuration in which one wrong clock decides.
     member.clock.bounds = member.node.isVoter ? bounds : ClockBounds()
-    timeOffset.store(member.node.clock.offset, ordering: .relaxed)
+    publishTime(of: member)
+    // An entry makes the correction durable: a node that has missed it can no longer be elected.
+    if member.clock.offset < previous, member.node.roleKind == .leader, !isAlone {
+      context?.proposeTick()
+    }
+  }
+
+  private func publishTime(of member: OpenMember) {
+    let offset = member.node.clock.offset
+    // Replace the readings that a correction has discarded.
+    if exchange(&lastCorrection, with: member.node.clock.lastCorrection) != lastCorrection {
+      host.execute { [host] in host.announce() }
+    }
+    timeOffset.store(offset, ordering: .relaxed)
   }
 
   /// Returns the node's status, with the addresses and versions that the handshakes supplied.
@@ -222,7 +237,8 @@ extension PeerManager: PeerDelegate {
     hello.clock = LogTime(milliseconds: host.wallClockMilliseconds)
     if let member {
       hello.boots = member.node.boots
-      (hello.logTime, hello.lastEntry) = (member.clock.time(at: host.now), member.node.lastPosition)
+      hello.logClock = member.clock.reading(at: host.now)
+      hello.lastEntry = member.node.lastPosition
     }
     return hello
   }
@@ -261,20 +277,9 @@ extension PeerManager: PeerDelegate {
       let isFirstReply = clocks.record(
         hello.clock, of: address.id, since: hello.requestTime, at: host.now)
       if let member, member.node.incarnation(of: address.id) != nil {
-        // A peer with an older log, or an old reply, may have missed the correction of a wrong time.
-        if hello.lastEntry >= member.node.lastPosition,
-          hello.requestTime >= member.clock.lastCorrection.totalMilliseconds
-        {
-          // One of the two wall clocks must confirm the time. The other may be slow.
-          let clock = max(hello.clock, LogTime(milliseconds: host.wallClockMilliseconds))
-          member.clock.catchUp(to: min(hello.logTime, clock), at: host.now)
-        }
-        // This node may have been disconnected when the leader's time stepped back.
-        if address.id == member.node.status.leader, hello.lastEntry >= member.node.lastPosition,
-          !isFirstReply
-        {
-          let roundTrip = host.now - .milliseconds(hello.requestTime)
-          member.clock.limit(to: hello.logTime + roundTrip, at: host.now)
+        // A peer with an older log may have missed the correction of a wrong time.
+        if hello.lastEntry >= member.node.lastPosition {
+          member.clock.catchUp(with: hello.logClock, at: host.now)
         }
         updateClockBounds(of: member)
         if hello.isRecipientRolledBack
@@ -337,7 +342,7 @@ extension PeerManager: PeerDelegate {
     context.step(.received(packet, from: incarnation))
     if let violation { throw violation }
     if packet.envelope.to == identity.id, let member = context.stage.member {
-      timeOffset.store(member.node.clock.offset, ordering: .relaxed)
+      publishTime(of: member)
       // Record the peer's term. Later handshakes report it back to the peer, which halts if its
       // stored term is lower. Cap the value at this node's term, so that a higher term that this
       // node did not adopt cannot halt the peer.
