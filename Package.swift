@@ -141,8 +141,8 @@ let package = Package(
       "Sources/Testing/SimulatedIO", "LogBuffers", "LogFormat", "LogIO", collections("HeapModule"),
       system),
     module(
-      "Sources/Testing/RaftLogTesting", "LogArchive", "LogBuffers", "LogFormat", "LogStorage",
-      "Raft", "RaftLog", "RaftNode", "SimulatedIO", logging),
+      "Sources/Testing/RaftLogTesting", "LogArchive", "LogBuffers", "LogFormat", "LogIO",
+      "LogStorage", "Raft", "RaftLog", "RaftNode", "SimulatedIO", logging, system),
 
     module(
       "Sources/Tools/RaftLogToolSupport", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",

@@ -154,7 +154,12 @@ package final class BackupJob {
       guard (try? writer.prune(before: limit!, keeping: first)) != nil else { throw error }
       damage = try copy(source)
     }
-    let problems = source.problems + [damage, missingWrites(of: source)].compactMap(\.self)
+    var problems = source.problems + [damage, missingWrites(of: source)].compactMap(\.self)
+    if writer.isSuperseded, source.isAlone || committed != nil {
+      problems.append(
+        "a restore would give the later entries of \(writer.catalog), so the log was copied or "
+          + "rolled back; if this is the right one, write to it and back it up again")
+    }
     guard problems.isEmpty else {
       let point = writer.catalog.restorePoints.last.map { "index \($0.upperBound)" } ?? "none"
       throw ArchiveError(

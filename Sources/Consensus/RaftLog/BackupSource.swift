@@ -10,6 +10,8 @@ import SystemPackage
 struct BackupSource {
   let isCluster: Bool
   let isLive: Bool
+  /// Whether no other member can have later entries.
+  private(set) var isAlone = true
   /// The newest valid snapshot. The file stays readable if the writer deletes it.
   private(set) var snapshot: SnapshotContent?
   /// The entry after which a restored log starts.
@@ -117,6 +119,7 @@ struct BackupSource {
     }
     lastWrite = max(lastWrite, watermark?.commit ?? base)
     let members = recovery.configuration.members
+    isAlone = members.count == 1
     if recovery.lossRecord != nil || recovery.log.isSnapshotMissing {
       problems.append(
         "the node may have lost acknowledged entries after \(terms.lastIndex); back up another "

@@ -321,11 +321,13 @@ public struct Archive: Sendable {
     do {
       return try body()
     } catch {
-      throw error as? ArchiveError
-        ?? ArchiveError(
-          .unreachable,
-          "the archive at \(store.location) is unavailable: \(error); check the location, its "
-            + "permissions and its free space")
+      if let error = error as? ArchiveError { throw error }
+      var failure = ArchiveError(
+        .unreachable,
+        "the archive at \(store.location) is unavailable: \(error); check the location, its "
+          + "permissions and its free space")
+      failure.isOutOfSpace = (error as? StorageError)?.isOutOfSpace == true
+      throw failure
     }
   }
 }

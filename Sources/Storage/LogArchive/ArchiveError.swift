@@ -38,6 +38,8 @@ public struct ArchiveError: Error, Sendable, CustomStringConvertible {
   public let object: ArchiveObject?
   /// The restore point that is nearest to the requested one, if a restore failed and there is one.
   public let nearestIndex: LogIndex?
+  /// Whether the store reported a lack of space.
+  package var isOutOfSpace = false
 
   package init(
     _ code: Code, _ message: String, object: ArchiveObject? = nil, nearestIndex: LogIndex? = nil

@@ -23,6 +23,7 @@ package struct ArchiveWriter {
   private static let chunkBytes = 1 << 20
   /// The links that outlive their entries, so that the backup of a stale member is not a fork.
   private static let oldLinksMax = 1024
+  private static let corruptionsMax = 1000
 
   private let archive: Archive
   /// The history that the log belongs to.
@@ -42,6 +43,12 @@ package struct ArchiveWriter {
   /// The first corrupt object that this writer has found and not replaced.
   package var corruption: ArchiveError? {
     corruptions.first { catalog.damaged.contains($0.object!) }
+  }
+
+  /// Whether the archive continues the log with an epoch that the log does not have. The log is then
+  /// stale, or a copy of it has written to the archive.
+  package var isSuperseded: Bool {
+    catalog.lastIndex > lastIndex && catalog.history.epoch != epochs.last?.id
   }
 
   /// Lists the archive.
@@ -298,12 +305,14 @@ package struct ArchiveWriter {
     recordIntact(object)
   }
 
-  /// Throws unless the store still has the newest object. Otherwise, uploads into a directory that
-  /// was deleted or unmounted would extend restore points that no longer exist.
-  package func checkNewestObject() throws(ArchiveError) {
-    guard let name = catalog.objects.last?.name,
-      try archive.request({ try archive.store.get(name, range: 0..<0) }) == nil
-    else { return }
+  /// Throws unless the store still has the newest object and base. Otherwise, uploads into a directory
+  /// that was emptied or unmounted would extend restore points that no longer exist.
+  package func checkNewestObjects() throws(ArchiveError) {
+    let names = [catalog.objects.last, catalog.bases.last].compactMap { $0?.name }
+    let missing = try archive.request {
+      try names.first { try archive.store.get($0, range: 0..<0) == nil }
+    }
+    guard let name = missing else { return }
     throw ArchiveError(
       .missing,
       "\(name) has disappeared from the archive; check that the store is still mounted. The node "
@@ -338,7 +347,9 @@ package struct ArchiveWriter {
         recordIntact(object)
       } catch  where error.object != nil {
         damaged.append(object)
-        if error.code == .corrupt { corruptions.append(error) }
+        if error.code == .corrupt, corruptions.count < Self.corruptionsMax {
+          corruptions.append(error)
+        }
       }
     }
     if !damaged.isEmpty { catalog.markDamaged(damaged) }

@@ -1,12 +1,14 @@
 import LogArchive
 package import LogBuffers
+import LogIO
 import Synchronization
+import SystemPackage
 
 /// An `ArchiveStore` in memory, whose requests take no time.
 package final class SimulatedArchiveStore: ArchiveStore {
   package struct Unavailable: Error { package init() {} }
 
-  private let state = Mutex((objects: [String: Bytes](), isAvailable: true))
+  private let state = Mutex((objects: [String: Bytes](), isAvailable: true, capacity: Int.max))
 
   package init() {}
 
@@ -18,9 +20,20 @@ package final class SimulatedArchiveStore: ArchiveStore {
     set { state.withLock { $0.isAvailable = newValue } }
   }
 
+  /// The total size of the objects, beyond which a put fails.
+  package var capacity: Int {
+    get { state.withLock { $0.capacity } }
+    set { state.withLock { $0.capacity = newValue } }
+  }
+
+  package var usedBytes: Int { state.withLock { $0.objects.values.reduce(0) { $0 + $1.count } } }
+
   package func put(_ name: String, size: Int, chunks: () throws -> Bytes?) throws {
     let contents = try Self.collect(chunks)
     precondition(contents.count == size, "\(name) has \(contents.count) bytes instead of \(size)")
+    guard capacity == .max || usedBytes + size <= capacity else {
+      throw StorageError(.write, path: name, errno: .noSpace)
+    }
     try request { $0[name] = contents }
   }
 

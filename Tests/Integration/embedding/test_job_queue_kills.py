@@ -282,7 +282,9 @@ def test_comparing_a_large_database_barely_delays_writes(examples, capsys):
             delays.append(write(len(delays)))
     growth = max(peak - size for peak, size in zip(memory("VmHWM"), before))
     with capsys.disabled():
-        print(f"\n{len(delays)} writes, at most {max(delays) * 1000:.0f} ms; {growth >> 20} MiB more")
+        print(
+            f"\n{len(delays)} writes, at most {max(delays) * 1000:.0f} ms; {growth >> 20} MiB more"
+        )
         print(f"without a comparison, at most {usual * 1000:.0f} ms")
     assert comparison.result() == "differing [], unanswered []"
     assert max(delays) < 0.1 and growth < 64 << 20

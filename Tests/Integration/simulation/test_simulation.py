@@ -44,8 +44,8 @@ def test_runtime_on_small_disks():
     simulate("runtime", "--seeds=1-200", "--small-disks")
 
 
-def test_backups():
-    simulate("backups", "--seeds=1-300", "--require-coverage")
+def test_backups(seeds):
+    simulate("backups", seeds(300), "--require-coverage")
 
 
 def test_runtime_is_reproducible_across_processes(seeds):

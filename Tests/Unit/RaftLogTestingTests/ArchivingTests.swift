@@ -106,9 +106,23 @@ import Testing
     #expect(try await restorePoints == [first...commit(cluster)])
   }
 
-  @Test func emptiedStoreIsReportedAndFilledAgain() async throws {
+  @Test(arguments: [true, false]) func fullStoreRecovers(hasRoomForBacklog: Bool) async throws {
+    let cluster = try cluster(nodes: 1) { $0.archive?.retention = .seconds(8) }
+    store.capacity = store.usedBytes
+    try await writeAndSnapshot(cluster, rounds: 10)
+    try cluster.perform(Blobs.delete(0))
+    store.capacity += hasRoomForBacklog ? 1 << 20 : 50_000
+    cluster.advance(by: .seconds(1))
+    let (last, status) = (try await commit(cluster), try await archiveStatus(cluster))
+    #expect(try restorePoints.last == (hasRoomForBacklog ? 0 : last - 1)...last)
+    #expect(status.error == nil)
+  }
+
+  @Test(arguments: ["/", "/start-"]) func emptiedStoreIsReportedAndFilledAgain(part: String)
+    async throws
+  {
     let cluster = try cluster(nodes: 1)
-    for name in try store.list().keys { try store.delete(name) }
+    for name in try store.list().keys where name.contains(part) { try store.delete(name) }
     try cluster.perform(Blobs.set(0))
     var errors: [String] = []
     for _ in 0..<20 {

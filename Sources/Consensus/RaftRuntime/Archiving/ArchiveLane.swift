@@ -87,7 +87,7 @@ final class ArchiveLane: @unchecked Sendable {
       (writer, pruning) = (nil, .success(false))
       writer = try ArchiveWriter(Archive(store: store), group: group, isCluster: true)
     } else {
-      try writer.checkNewestObject()
+      try writer.checkNewestObjects()
     }
     try writer.follow(log.epochs, through: log.committed) { [directory] in
       try? LogView(StableScan(directory))?.entry(at: $0)
@@ -112,24 +112,30 @@ final class ArchiveLane: @unchecked Sendable {
   }
 
   /// Returns the uploads that make `log.committed` a restore point.
-  func plan(for log: Source, addsDueBase: Bool) throws -> [Step] {
+  func plan(for log: Source, addsDueBase: Bool, wasFull: Bool) throws -> [Step] {
     try writer.putLinks()
     guard writer.catalog.restorePoints.last?.upperBound ?? 0 <= log.committed else { return [] }
     // A damaged snapshot must not stop the entries. The scrubber has it replaced.
     let opened = Result { try open(log.snapshot).base }
-    let base = try? opened.get()
+    let (base, needsPruning) = (try? opened.get(), wasFull && retention != nil)
     let plan = writer.plan(from: log.firstIndex, base: base, fillsGaps: false) {
-      addsDueBase && isDue(base!, after: $0, of: log)
+      addsDueBase && (needsPruning || isDue(base!, after: $0, of: log))
     }
     guard plan.isComplete else {
       guard try opened.get().last.index <= log.committed else { throw Failure.outdatedPlan }
       throw Failure.unusableSnapshot("the node has compacted entries that its snapshot needs")
     }
-    guard plan.addsBase, let end = base?.indices.upperBound else {
+    guard plan.addsBase, let retained = base?.indices else {
       return plan.entries.map(Step.entries)
     }
     func entries(in range: Range<LogIndex>) -> [Step] {
       plan.entries.filter { $0.overlaps(range) }.map { .entries($0.clamped(to: range)) }
+    }
+    let end = retained.upperBound
+    // Only a newer base lets a full store be pruned, so the backlog must not take its space.
+    if needsPruning {
+      return entries(in: retained) + [.base(log.snapshot)] + entries(in: 0..<retained.lowerBound)
+        + entries(in: end..<LogIndex.max)
     }
     // A base that the entries can do without comes last, so that its failure does not stop them.
     let isOptional = writer.plan(from: log.firstIndex, base: nil, fillsGaps: false) { _ in false }

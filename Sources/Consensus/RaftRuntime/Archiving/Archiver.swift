@@ -40,7 +40,9 @@ final class Archiver: @unchecked Sendable {
   private var report: ArchiveLane.Report?
   /// The store's step count, and the last time at which it changed or the lane was idle.
   private var progress = (steps: 0, time: Duration.zero)
-  private var hasRoundFailed = false
+  private var hasRoundFailed = false, wasStoreFull = false
+  /// The first entry that the current round has yet to upload.
+  private var firstPending = LogIndex.max
   /// Whether this node has been the leader since its shutdown began.
   var hasResigned = false
   /// The entry that a stopping node tries to archive, and when it gives up.
@@ -142,7 +144,10 @@ final class Archiver: @unchecked Sendable {
     } else if member.node.coreTerms.term(at: member.node.applied) == member.node.term {
       // Only the epoch of its own term tells a leader from a copy of it.
       let isFull = member.node.appendedBytes - (latest?.appendedBytes ?? 0) >= Archive.objectBytes
-      let hasWork = status.lagEntries > 0 && (isFull || hasWaited(member))
+      let isBehind =
+        status.lagEntries > 0
+        || status.error != nil && member.node.appendedBytes != latest?.appendedBytes
+      let hasWork = isBehind && (isFull || hasWaited(member))
       guard mustList || hasWork || report?.hasExpiredObjects == true else { return }
       beginRound(member, lists: mustList)
     }
@@ -196,11 +201,11 @@ final class Archiver: @unchecked Sendable {
     let round = Round(term: member.node.term, start: host.now, committed: log.committed)
     (isBusy, latest, expected) = (true, (round.start, member.node.appendedBytes), nil)
     let prunes = shutdown == nil && (lists || report?.hasExpiredObjects == true)
-    run { [lane, hasRoundFailed, isLast = shutdown != nil] in
+    run { [lane, hasRoundFailed, wasStoreFull, isLast = shutdown != nil] in
       try lane.begin(log, lists: lists)
       // Pruning comes first, because the uploads may need the space.
       if prunes { lane.prune(at: log.time, isUrgent: hasRoundFailed) }
-      return try lane.plan(for: log, addsDueBase: !isLast)
+      return try lane.plan(for: log, addsDueBase: !isLast, wasFull: wasStoreFull)
     } then: { [self] steps, member in
       // Notice soon when the operator has resolved a fork.
       let interval = report?.isForked == true ? Self.retryDelayMax : listingInterval
@@ -220,9 +225,13 @@ final class Archiver: @unchecked Sendable {
       caughtUpTime = max(caughtUpTime, round.start)
     }
     guard isLeading(round, member) || shutdown != nil else {
-      isBusy = false
+      (isBusy, firstPending) = (false, .max)
       return
     }
+    firstPending = round.steps.reduce(.max) {
+      if case .entries(let range) = $1 { min($0, range.lowerBound) } else { $0 }
+    }
+    updateHold(member)
     var rest = round
     switch rest.steps.popFirst() {
     case .entries(let range): upload(range, before: rest, member)
@@ -249,7 +258,7 @@ final class Archiver: @unchecked Sendable {
     run { [lane] in
       try lane.uploadBase(name)
     } then: { [self, old = status.restorePoints?.upperBound] _, member in
-      if let old, let new = status.restorePoints?.lowerBound, new > old + 1 {
+      if let old, let new = status.restorePoints?.lowerBound, min(new, firstPending) > old + 1 {
         reporter.gap(old + 1...new - 1)
       }
       advance(rest, member)
@@ -260,19 +269,26 @@ final class Archiver: @unchecked Sendable {
   private func adopt(_ report: ArchiveLane.Report, _ member: OpenMember) {
     self.report = report
     (status.restorePoints, status.gapCount) = (report.points.last, max(0, report.points.count - 1))
+    updateHold(member)
+  }
+
+  private func updateHold(_ member: OpenMember) {
     // The points after this node's entries may turn out to be the other side of a fork.
-    let first = min(report.points.last?.upperBound ?? 0, member.node.applied) + 1
+    let archived = min(status.restorePoints?.upperBound ?? 0, member.node.applied)
+    let first = min(archived + 1, firstPending)
     if exchange(&member.archiveHold.firstIndex, with: first) < first { context.step(.unpinned) }
   }
 
   private func succeed() {
-    (isBusy, hasRoundFailed) = (false, false)
+    (isBusy, hasRoundFailed, wasStoreFull) = (false, false, false)
     guard let member = context.stage.member, member.node.roleKind == .leader,
       let last = status.restorePoints?.upperBound, last > member.node.lastPosition.index
     else { return setError(report?.problem) }
     setError(
       "the archive has entries after this leader's log; unless the node has just been deposed, a "
-        + "copy of it writes to the archive. Stop the copy; the next write then records a fork")
+        + "copy of it writes to the archive. Stop the copy")
+    // Only an entry of its own lets an idle leader record the fork.
+    context.proposeTick()
   }
 
   private func setError(_ reason: String?) {
@@ -281,10 +297,10 @@ final class Archiver: @unchecked Sendable {
   }
 
   private func fail(_ error: any Error, _ member: OpenMember) {
-    isBusy = false
+    (isBusy, firstPending) = (false, .max)
     var reason = "\(error)"
     switch error as? ArchiveLane.Failure {
-    case nil: break
+    case nil: wasStoreFull = (error as? ArchiveError)?.isOutOfSpace == true
     case .outdatedPlan: return
     case .missingSnapshot(let name):
       guard name == member.node.snapshotName else { return }

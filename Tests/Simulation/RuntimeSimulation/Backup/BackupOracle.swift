@@ -37,9 +37,6 @@ final class BackupOracle: @unchecked Sendable {
     }
 
     func put(_ name: String, size: Int, chunks: () throws -> Bytes?) throws {
-      if let capacity = oracle.capacity, try oracle.usedBytes + size > capacity {
-        throw SimulatedArchiveStore.Unavailable()
-      }
       oracle.note("  put \(name.drop { $0 != "/" })")
       try oracle.store.put(name, size: size, chunks: chunks)
     }
@@ -62,7 +59,6 @@ final class BackupOracle: @unchecked Sendable {
   }
 
   let store = SimulatedArchiveStore()
-  var capacity: Int?
   var hasAbandoned = false
   private(set) var result: RunResult<BackupExplorer.Action>
   private(set) var points = RangeSet<LogIndex>()
@@ -75,7 +71,6 @@ final class BackupOracle: @unchecked Sendable {
   }
 
   var tools: BackupTools { BackupTools(archive: Archive(store: store)) }
-  var usedBytes: Int { get throws { try store.list().values.reduce(0, +) } }
 
   func fail(_ description: String) { result.violation = result.violation ?? description }
   func count(_ event: BackupExplorer.Event) { result.counts[event] += 1 }

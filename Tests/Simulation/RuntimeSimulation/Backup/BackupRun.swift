@@ -288,10 +288,12 @@ final class BackupRun: @unchecked Sendable {
     let leader = try site.heal()
     site.request(on: leader) { try await $0.takeSnapshot() }
     let backup = try backUp(leader, of: site)
-    oracle.capacity = random.pick([0, 0, try oracle.usedBytes + 500])
-    defer { oracle.capacity = nil }
+    oracle.store.capacity = random.pick([0, 0, oracle.store.usedBytes + 500])
+    defer { oracle.store.capacity = .max }
     write(on: leader, of: site)
-    advance(by: (plan.retention ?? .zero) + .seconds(1))
+    // Pruning goes by the log's time, which can lag after a restart with a slow clock.
+    let lag = min(now - site.cluster[leader].preparedRuntime.time, elapsed)
+    advance(by: (plan.retention ?? .zero) + .seconds(1) + max(lag, .zero))
     write(on: leader, of: site)
     // The followers can commit an entry before the leader has written it.
     advance(by: .milliseconds(50))
@@ -314,6 +316,11 @@ final class BackupRun: @unchecked Sendable {
     oracle.note("\(elapsed): end of the faults")
     for site in sites { try site.heal() }
     try oracle.checkRestores(&random)
+    // Idle clusters list the store for pruning, and must then record their forks.
+    if plan.archives, plan.retention != nil, sites.count > 1 {
+      advance(by: .seconds(3))
+      if try oracle.tools.archive.catalogs().count < sites.count { oracle.fail("a fork is hidden") }
+    }
     let chosen = random.pick(sites)
     for site in sites {
       let leader = try site.heal()
