@@ -1,12 +1,13 @@
 """Backups of standalone logs, and the errors of `raftlog backup` and `raftlog restore`."""
 
+import os
 import shutil
 from pathlib import Path
 
 import pytest
 
 from harness.log import Log
-from harness.process import Exit, raftlog, walinspect
+from harness.process import Exit, raftlog, run_as_root, walinspect
 
 LINES = [f"line {n}" for n in range(1, 10)]
 
@@ -49,6 +50,24 @@ def test_backups_are_incremental_and_any_index_can_be_restored(source):
     for time in "2001-01-01T00:00:00Z", "2201-01-01T00:00:00Z":
         assert "nearest" in restore("--to-time", time, data="new", status=Exit.NOT_FOUND).stderr
     assert not Path("new").exists()
+
+
+@pytest.mark.root
+def test_root_leaves_files_to_the_owner_of_the_directory(source):
+    source.append(["more"])
+    Path("restored").mkdir()
+    run_as_root("raftlog", "backup", "--data", source, "--to", "archive")
+    run_as_root("raftlog", "restore", "--from", "archive", "--data", "restored")
+    assert {path.stat().st_uid for path in Path().glob("*/**/*")} == {os.getuid()}
+    Log("restored").append(["last"])
+
+
+def test_backup_fails_if_a_copy_has_continued_the_archive(source):
+    shutil.copytree(source.path, "copy")
+    Log("copy").append(["other"])
+    backup(Log("copy"))
+    result = backup(source, status=None)
+    assert result.status != Exit.OK and "copied" in result.stderr
 
 
 def histories():

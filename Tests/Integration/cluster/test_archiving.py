@@ -1,11 +1,13 @@
 """`raftlog serve --archive` with a store that becomes unavailable."""
 
 import json
+import os
 import time
 
 import pytest
 
 from harness.cluster import client_addresses
+from harness.privileges import system_call
 from harness.process import Exit, process_status, raftlog, run
 
 
@@ -44,6 +46,25 @@ def test_archive_catches_up_after_an_outage_and_a_failover(cluster, store):
     assert (after["archive_first"], after["archive_gaps"]) == (before["archive_first"], 0)
     assert "archiving failed; retrying" in old.stderr
     cluster.stop()
+
+
+@pytest.mark.root
+@pytest.mark.linux
+@pytest.mark.skipif(not os.path.exists("/dev/fuse"), reason="needs FUSE")
+def test_node_starts_while_the_mount_of_its_archive_hangs(cluster, scratch):
+    mount_point = scratch / "hung"
+    mount_point.mkdir()
+    # Nothing answers the requests of this file system.
+    device = os.open("/dev/fuse", os.O_RDWR)
+    options = f"fd={device},rootmode=40000,user_id=0,group_id=0,allow_other".encode()
+    system_call("mount", b"hung", bytes(mount_point), b"fuse", 0, options)
+    try:
+        node = cluster.start("--archive", mount_point / "archive", size=1)[1]
+        node.call("SET", "key", "value")
+        assert node.status()["archive_last"] == "none"
+    finally:
+        os.close(device)
+        system_call("umount2", bytes(mount_point), 2)  # MNT_DETACH
 
 
 @pytest.mark.parametrize(

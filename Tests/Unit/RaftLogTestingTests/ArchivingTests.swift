@@ -118,7 +118,7 @@ import Testing
     #expect(status.error == nil)
   }
 
-  @Test(arguments: ["/", "/start-"]) func emptiedStoreIsReportedAndFilledAgain(part: String)
+  @Test(arguments: ["/", "/snapshot-"]) func emptiedStoreIsReportedAndFilledAgain(part: String)
     async throws
   {
     let cluster = try cluster(nodes: 1)

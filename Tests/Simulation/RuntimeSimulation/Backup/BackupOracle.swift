@@ -146,6 +146,18 @@ final class BackupOracle: @unchecked Sendable {
     if !isTrue { fail("the state at index \(index), \(found.map(\.index)), never existed") }
   }
 
+  /// Restoring on every host must not give several clusters.
+  func checkRestoreWithPeers() throws {
+    var restore = Restore(from: tools.archive, catalog: try tools.archive.catalog())
+    let cluster = try Self.makeCluster(nodes: 2, seed: 1) { _ in }
+    restore.address = cluster.address(of: 1)
+    for node in cluster.nodes { cluster.kill(node) }
+    cluster[diskOf: 1] = try tools.run(restore)
+    try cluster.restart(1)
+    cluster.advance(by: .milliseconds(500))
+    if cluster.isUp(1) { fail("a restored node has started with the old peers") }
+  }
+
   static func makeCluster(
     nodes: Int, seed: UInt64, configure: @escaping (inout NodeConfiguration) -> Void
   ) throws -> Cluster {

@@ -350,5 +350,6 @@ final class BackupRun: @unchecked Sendable {
       return oracle.fail("a healthy cluster cannot be backed up")
     }
     try oracle.checkRestore(of: backup.lastIndex, in: nil, among: [chosen.history])
+    try oracle.checkRestoreWithPeers()
   }
 }
