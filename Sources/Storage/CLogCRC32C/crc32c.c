@@ -73,10 +73,6 @@ uint32_t raftlog_crc32c_extend(uint32_t crc, const void *bytes, size_t count) {
     return ~active_kernel()->extend(~crc, bytes, count);
 }
 
-uint32_t raftlog_crc32c_combine(uint32_t crc_a, uint32_t crc_b, uint64_t count_b) {
-    return active_kernel()->combine(crc_a, crc_b, count_b);
-}
-
 bool raftlog_crc32c_available(raftlog_crc32c_implementation implementation) {
     return kernel_of(implementation)->implementation == implementation;
 }

@@ -47,12 +47,9 @@ TARGET static uint32_t extend_crc_and_pmull(uint32_t state, const uint8_t *bytes
     return extend_words(state, bytes + (count & 7), count >> 3);
 }
 
-RAFTLOG_CRC32C_DEFINE_COMBINE(combine_with_pmull, TARGET, multiply)
-
 static const struct raftlog_crc32c_kernel with_pmull = {
     raftlog_crc32c_implementation_arm64,
     extend_crc_and_pmull,
-    combine_with_pmull,
 };
 
 #if defined(__APPLE__)
@@ -75,14 +72,9 @@ TARGET_CRC static uint32_t extend_crc(uint32_t state, const uint8_t *bytes, size
     return state;
 }
 
-static uint32_t combine_without_pmull(uint32_t crc_a, uint32_t crc_b, uint64_t count_b) {
-    return raftlog_crc32c_internal_portable.combine(crc_a, crc_b, count_b);
-}
-
 static const struct raftlog_crc32c_kernel without_pmull = {
     raftlog_crc32c_implementation_arm64,
     extend_crc,
-    combine_without_pmull,
 };
 
 const struct raftlog_crc32c_kernel *raftlog_crc32c_internal_arm64(void) {

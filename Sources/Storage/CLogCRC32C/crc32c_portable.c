@@ -64,31 +64,7 @@ static uint32_t extend(uint32_t state, const uint8_t *bytes, size_t count) {
     return state;
 }
 
-// Emulates carry-less multiplication with integer multiplication. Each factor is split into four
-// parts that keep every fourth bit. A column of a partial product then sums at most 8 ones, so its
-// carries cannot reach the next column in use, and the low bit of the sum is the required XOR.
-RAFTLOG_CRC32C_INLINE uint64_t carryless_product(uint32_t a, uint32_t b) {
-    const uint64_t every_fourth = 0x1111111111111111u;
-    uint64_t a0 = a & every_fourth, a1 = a & every_fourth << 1;
-    uint64_t a2 = a & every_fourth << 2, a3 = a & every_fourth << 3;
-    uint64_t b0 = b & every_fourth, b1 = b & every_fourth << 1;
-    uint64_t b2 = b & every_fourth << 2, b3 = b & every_fourth << 3;
-    uint64_t p0 = (a0 * b0) ^ (a1 * b3) ^ (a2 * b2) ^ (a3 * b1);
-    uint64_t p1 = (a0 * b1) ^ (a1 * b0) ^ (a2 * b3) ^ (a3 * b2);
-    uint64_t p2 = (a0 * b2) ^ (a1 * b1) ^ (a2 * b0) ^ (a3 * b3);
-    uint64_t p3 = (a0 * b3) ^ (a1 * b2) ^ (a2 * b1) ^ (a3 * b0);
-    return (p0 & every_fourth) | (p1 & every_fourth << 1) | (p2 & every_fourth << 2) |
-           (p3 & every_fourth << 3);
-}
-
-static uint32_t multiply(uint32_t a, uint32_t b) {
-    return step(carryless_product(a, b));
-}
-
-RAFTLOG_CRC32C_DEFINE_COMBINE(combine, , multiply)
-
 const struct raftlog_crc32c_kernel raftlog_crc32c_internal_portable = {
     raftlog_crc32c_implementation_portable,
     extend,
-    combine,
 };

@@ -34,8 +34,6 @@ TARGET static uint32_t extend_sse42(uint32_t state, const uint8_t *bytes, size_t
     return extend_words(state, bytes + (count & 7), count >> 3);
 }
 
-RAFTLOG_CRC32C_DEFINE_COMBINE(combine, TARGET, multiply)
-
 // The VPCLMULQDQ kernel uses folding: it keeps a value in vector registers that is congruent modulo
 // P to the input processed so far. To fold a 16-byte lane into input that lies n words later, it
 // multiplies each 64-bit half of the lane by the power of x that advances it to that position, and
@@ -168,13 +166,11 @@ static bool has_vpclmulqdq(void) {
 static const struct raftlog_crc32c_kernel sse42 = {
     raftlog_crc32c_implementation_sse42,
     extend_sse42,
-    combine,
 };
 
 static const struct raftlog_crc32c_kernel vpclmulqdq = {
     raftlog_crc32c_implementation_vpclmulqdq,
     extend_vpclmulqdq,
-    combine,
 };
 
 const struct raftlog_crc32c_kernel *raftlog_crc32c_internal_sse42(void) {

@@ -12,8 +12,4 @@ package enum CRC32C {
 
   package static func checksum(_ bytes: RawSpan) -> UInt32 { extend(0, with: bytes) }
 
-  /// Returns the checksum of A followed by B, given their checksums and the length of B in bytes.
-  package static func combine(_ a: UInt32, _ b: UInt32, countOfB: Int) -> UInt32 {
-    raftlog_crc32c_combine(a, b, UInt64(countOfB))
-  }
 }

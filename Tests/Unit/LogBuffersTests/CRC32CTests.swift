@@ -111,7 +111,7 @@ struct CRC32CTests {
     }
   }
 
-  @Test func combiningAgreesWithExtending() {
+  @Test func extendingMatchesChecksumOfBothRanges() {
     var generator = SeededGenerator(seed: 8)
     let source = Bytes(generator.bytes(70_000))
     for _ in 0..<500 {
@@ -121,35 +121,14 @@ struct CRC32CTests {
       let lengthMax = generator.next() & 1 == 0 ? 70_000 - middle : min(1024, 70_000 - middle)
       let end = middle + Int(generator.next() % UInt64(lengthMax + 1))
       let a = CRC32C.checksum(source[start..<middle].span)
-      let b = CRC32C.checksum(source[middle..<end].span)
       let both = CRC32C.checksum(source[start..<end].span)
-      #expect(CRC32C.combine(a, b, countOfB: end - middle) == both)
       #expect(CRC32C.extend(a, with: source[middle..<end].span) == both)
     }
   }
 
-  @Test func combiningWithEmptyInputPreservesChecksum() {
+  @Test func extendingWithEmptyInputPreservesChecksum() {
     let crc = CRC32C.checksum(Bytes("anything").span)
-    #expect(CRC32C.combine(crc, 0, countOfB: 0) == crc)
-    #expect(CRC32C.combine(0, crc, countOfB: 8) == crc)
     #expect(CRC32C.extend(crc, with: Bytes().span) == crc)
   }
 
-  /// `combine` is associative. The check needs no input data, so it can cover lengths that do not
-  /// fit in memory.
-  @Test func combiningIsAssociativeAtAnyLength() {
-    var generator = SeededGenerator(seed: 9)
-    for _ in 0..<500 {
-      let a = UInt32(truncatingIfNeeded: generator.next())
-      let b = UInt32(truncatingIfNeeded: generator.next())
-      let c = UInt32(truncatingIfNeeded: generator.next())
-      let countOfB = Int(generator.next() >> (2 + generator.next() % 50))
-      let countOfC = Int(generator.next() >> (2 + generator.next() % 50))
-      let left = CRC32C.combine(
-        CRC32C.combine(a, b, countOfB: countOfB), c, countOfB: countOfC)
-      let right = CRC32C.combine(
-        a, CRC32C.combine(b, c, countOfB: countOfC), countOfB: countOfB + countOfC)
-      #expect(left == right, "\(countOfB) and \(countOfC) bytes")
-    }
-  }
 }

@@ -34,14 +34,6 @@ typedef enum raftlog_crc32c_implementation {
 /// - `count`: The input length in bytes. The function never reads beyond it.
 uint32_t raftlog_crc32c_extend(uint32_t crc, const void *bytes, size_t count);
 
-/// Returns the CRC32C of A followed by B, without reading either input.
-///
-/// - `crc_a`: The CRC32C of A.
-/// - `crc_b`: The CRC32C of B, computed from an initial value of 0.
-/// - `count_b`: The length of B in bytes. Any value is allowed. The cost is constant, apart from
-///   three extra multiplications for lengths of 32 KiB or more.
-uint32_t raftlog_crc32c_combine(uint32_t crc_a, uint32_t crc_b, uint64_t count_b);
-
 /// Returns whether this CPU supports `implementation`. Returns false for an unknown value.
 bool raftlog_crc32c_available(raftlog_crc32c_implementation implementation);
 
