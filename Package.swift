@@ -163,18 +163,19 @@ let package = Package(
       arguments, configuration, metrics, logging, nio("NIOCore"), nio("NIOHTTP1"), nio("NIOPosix"),
       system),
 
+    cModule("Tests/Simulation/CLogSeed"),
     module(
-      "Tests/Simulation/RaftSimulation", "CLogPOSIX", "LogBuffers", "LogFormat", "LogIO",
+      "Tests/Simulation/RaftSimulation", "CLogSeed", "LogBuffers", "LogFormat", "LogIO",
       "LogInspection", "LogRecovery", "LogStorage", "Raft", "RaftLogToolSupport", "RaftNode",
       "SimulatedIO", arguments, system),
     module(
-      "Tests/Simulation/RuntimeSimulation", "CLogPOSIX", "LogArchive", "LogBuffers", "LogFormat",
+      "Tests/Simulation/RuntimeSimulation", "CLogSeed", "LogArchive", "LogBuffers", "LogFormat",
       "LogRecovery", "LogStorage", "RESPCodec", "RESPKeyspace", "RESPServer", "Raft", "RaftLog",
       "RaftLogTesting", "RaftNode", "RaftSimulation", "SimulatedIO", logging, nio("NIOCore"),
       nio("NIOEmbedded")),
     program(
-      "Tests/Simulation/raftlog-sim", "CLogPOSIX", "LogBuffers", "LogFormat", "LogIO", "RESPCodec",
-      "Raft", "RaftClusterTools", "RaftLog", "RaftLogToolSupport", "RaftSimulation",
+      "Tests/Simulation/raftlog-sim", "CLogPOSIX", "CLogSeed", "LogBuffers", "LogFormat", "LogIO",
+      "RESPCodec", "Raft", "RaftClusterTools", "RaftLog", "RaftLogToolSupport", "RaftSimulation",
       "RaftTransport", "RuntimeSimulation", "SimulatedIO", arguments, nio("NIOCore"), system),
 
     .target(

@@ -143,19 +143,6 @@ package final class LocalCluster: Sendable {
     try await .connect(host: "127.0.0.1", port: port(of: node), timeout: .seconds(10))
   }
 
-  /// Connects to a node that may still be starting, retrying for up to 60 seconds.
-  package func waitForClient(of node: Int) async throws(ClientError) -> RESPClient {
-    let deadline = ContinuousClock.now + .seconds(60)
-    while true {
-      do throws(ClientError) {
-        return try await client(of: node)
-      } catch {
-        guard ContinuousClock.now < deadline else { throw error }
-        try? await Task.sleep(for: .milliseconds(20))
-      }
-    }
-  }
-
   /// Waits until a node reports a leader, and returns the leader's ID.
   ///
   /// - Throws: `ClientError` if a node exits unexpectedly or no leader is elected within 60

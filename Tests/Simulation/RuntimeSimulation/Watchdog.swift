@@ -1,4 +1,4 @@
-import CLogPOSIX
+import CLogSeed
 import Dispatch
 import RaftLogTesting
 

@@ -1,5 +1,5 @@
 import ArgumentParser
-import CLogPOSIX
+import CLogSeed
 import RaftSimulation
 
 /// The options of a command that runs a `SeedSearch`.

@@ -95,11 +95,4 @@ size_t raftlog_describe_heap(uint8_t *buffer, size_t capacity);
 /// limit. Returns 256 if the limit cannot be read.
 uint64_t raftlog_raise_descriptor_limit(void);
 
-/// Installs signal handlers that print the current thread's simulation seed to standard error on a
-/// trap, so that a failed assertion can be reproduced. The trap then proceeds as usual.
-void raftlog_report_seed_on_trap(void);
-
-/// Sets the simulation seed to report if the calling thread traps.
-void raftlog_set_current_seed(uint64_t seed);
-
 #endif

@@ -4,6 +4,19 @@ import RaftClusterTools
 
 // Administrative commands that the benchmarks send to individual nodes.
 extension LocalCluster {
+  /// Connects to a node that may still be starting, retrying for up to 60 seconds.
+  func waitForClient(of node: Int) async throws(ClientError) -> RESPClient {
+    let deadline = ContinuousClock.now + .seconds(60)
+    while true {
+      do throws(ClientError) {
+        return try await client(of: node)
+      } catch {
+        guard ContinuousClock.now < deadline else { throw error }
+        try? await Task.sleep(for: .milliseconds(20))
+      }
+    }
+  }
+
   /// A log index reported by `RAFT STATUS`. The raw value is the field name.
   enum IndexKind: String {
     case applied, durable, last

@@ -1,5 +1,5 @@
 import ArgumentParser
-import CLogPOSIX
+import CLogSeed
 import RaftLogToolSupport
 import Synchronization
 
