@@ -39,7 +39,6 @@ package struct BatchBuilder: ~Copyable {
     table = ByteWriter(capacity: 64)
   }
 
-  package var isEmpty: Bool { count == 0 }
   package var nextIndex: LogIndex { firstIndex + LogIndex(count) }
   /// The total uncompressed size of the payloads appended so far.
   package var rawBytes: Int { writer.count - Self.payloadOffset }
@@ -207,6 +206,9 @@ package struct FramedBatch: ~Copyable {
     return bytes[Layout.frameHeader..<bytes.count].detached
   }
 
+}
+
+extension FramedBatch {
   /// Copies an existing batch, such as one read from another segment, to store it in a new frame.
   package init(adopting batch: Batch) throws(FormatError) {
     self.init(adopting: batch, try batch.termRuns(from: batch.header.firstIndex))
@@ -221,18 +223,6 @@ package struct FramedBatch: ~Copyable {
     firstIndex = batch.header.firstIndex
     count = batch.header.count
     (lastTime, rawBytes) = (batch.header.lastTime, batch.header.rawBytes)
-    self.termRuns = termRuns
-  }
-
-  init(
-    writer: consuming ByteWriter, bodyChecksum: UInt32, firstIndex: LogIndex, count: Int,
-    termRuns: TermRuns, lastTime: LogTime, rawBytes: Int
-  ) {
-    (self.lastTime, self.rawBytes) = (lastTime, rawBytes)
-    self.writer = writer
-    self.bodyChecksum = bodyChecksum
-    self.firstIndex = firstIndex
-    self.count = count
     self.termRuns = termRuns
   }
 }

@@ -26,6 +26,13 @@ package struct SegmentEnd: Hashable, Sendable {
     self.termRuns = termRuns
     self.statistics = statistics
   }
+
+  /// Creates the end of a segment that has no frames.
+  package init(after header: SegmentHeader) {
+    self.init(
+      ordinal: 0, offset: Layout.segmentHeader, index: header.previousIndex,
+      term: header.previousTerm, checksum: header.checksum, termRuns: [])
+  }
 }
 
 /// The size and digest of a sealed, immutable segment file.

@@ -162,7 +162,7 @@ extension StorageFile {
     }
     let sector = 512
     var writer = ByteWriter(capacity: count)
-    var unreadable: [Range<Int>] = []
+    var unreadable = RangeSet<Int>()
     var failure: StorageError?
     let fileEnd = try size()
     let end = min(offset + count, fileEnd)
@@ -176,16 +176,12 @@ extension StorageFile {
         writer.fill(0xEE, count: next - position)
         // Report the entire sector, even if only part of it was requested.
         let start = position / sector * sector
-        let range = start..<min(start + sector, fileEnd)
-        if let last = unreadable.last, last.upperBound == start {
-          unreadable[unreadable.count - 1] = last.lowerBound..<range.upperBound
-        } else {
-          unreadable.append(range)
-        }
+        unreadable.insert(contentsOf: start..<min(start + sector, fileEnd))
         if failure == nil { failure = error }
       }
       position = next
     }
-    return TolerantRead(bytes: writer.finish(), unreadable: unreadable, error: failure)
+    return TolerantRead(
+      bytes: writer.finish(), unreadable: Array(unreadable.ranges), error: failure)
   }
 }

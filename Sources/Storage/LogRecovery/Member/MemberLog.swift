@@ -158,7 +158,7 @@ package struct MemberLog: Sendable {
     sources = state.segments
     guard let scan = active.scan else {
       recordLoss(upperBound: nil)
-      sources[last].end = SegmentScan(header: header, fileBytes: 0).end
+      sources[last].end = SegmentEnd(after: header)
       state.segments.removeLast()
       return
     }

@@ -51,9 +51,7 @@ struct SegmentReconstruction {
     watermark: WatermarkRecord?, termMax: Term
   ) throws(StorageError) {
     terms = TermTable(firstIndex: header.firstIndex, previousTerm: header.previousTerm)
-    end = SegmentEnd(
-      ordinal: 0, offset: Layout.segmentHeader, index: header.previousIndex,
-      term: header.previousTerm, checksum: header.checksum, termRuns: [])
+    end = SegmentEnd(after: header)
     durableEnd = end
     durableOrdinal = durableThrough
     var frames: [FrameSummary] = []

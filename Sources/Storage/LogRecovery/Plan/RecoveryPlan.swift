@@ -110,9 +110,7 @@ extension RecoveryPlan {
     steps += Self.replaceManifests(image)
     let active = ActiveSegment(
       record: record,
-      end: SegmentEnd(
-        ordinal: 0, offset: Layout.segmentHeader, index: 0, term: 0, checksum: header.checksum,
-        termRuns: []),
+      end: SegmentEnd(after: header),
       durableOrdinal: 0, batches: [], digest: CRC32C.checksum(header.encoded().span))
     return RecoveryPlan(
       steps: steps,
@@ -250,10 +248,7 @@ extension RecoveryPlan {
 
   /// Returns the steps that replace the named vote files by rename, in the given order.
   package static func replaceVotes(named names: [String], with vote: VoteFile) -> [DiskStep] {
-    let temporary = VoteFile.temporaryName
-    return names.flatMap { name in
-      newFile(temporary, vote.encoded()) + [.rename(temporary, to: name), .syncDirectory(nil)]
-    }
+    replace(names, with: vote.encoded(), via: VoteFile.temporaryName)
   }
 
   /// Returns the steps that overwrite and sync the vote files one at a time, so that a crash tears
@@ -266,19 +261,20 @@ extension RecoveryPlan {
   /// Returns the steps that replace the watermark file by rename, so that a crash cannot lose a
   /// valid record in the old file.
   package static func replaceWatermark(_ record: WatermarkRecord) -> [DiskStep] {
-    let temporary = WatermarkRecord.temporaryName
-    return newFile(temporary, record.encodedFile()) + [
-      .rename(temporary, to: WatermarkRecord.fileName), .syncDirectory(nil),
-    ]
+    replace(
+      [WatermarkRecord.fileName], with: record.encodedFile(), via: WatermarkRecord.temporaryName)
   }
 
   /// Returns the steps that replace the manifests one at a time, so that one copy is always intact
   /// and durable.
   package static func replaceManifests(_ image: ManifestImage) -> [DiskStep] {
-    let temporary = ManifestHeader.temporaryName
-    return ManifestHeader.names.flatMap { name in
-      newFile(temporary, image.bytes) + [.rename(temporary, to: name), .syncDirectory(nil)]
-    }
+    replace(ManifestHeader.names, with: image.bytes, via: ManifestHeader.temporaryName)
+  }
+
+  /// Replaces each file in turn, atomically and durably.
+  private static func replace(_ names: [String], with bytes: Bytes, via temp: String) -> [DiskStep]
+  {
+    names.flatMap { newFile(temp, bytes) + [.rename(temp, to: $0), .syncDirectory(nil)] }
   }
 }
 

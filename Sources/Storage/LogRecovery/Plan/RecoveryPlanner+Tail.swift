@@ -35,8 +35,7 @@ extension RecoveryPlanner {
       && scan.failure == nil
     if isReusable { state.segments[state.segments.count - 1] = record }
     if isReusable, durableThrough >= scan.end.ordinal, scan.fileBytes == record.capacity {
-      var end = scan.end
-      end.termRuns = scan.termRuns
+      let end = scan.end(at: scan.end.ordinal)
       return ActiveSegment(
         record: record, end: end, durableOrdinal: scan.end.ordinal, batches: scan.batches,
         digest: scan.digest)
@@ -70,8 +69,7 @@ extension RecoveryPlanner {
     }
     guard bytes.count == scan.end.offset - start else { return nil }
     steps += [.write(record.fileName, bytes, at: start), .sync(record.fileName)]
-    var end = scan.end
-    end.termRuns = scan.termRuns
+    let end = scan.end(at: scan.end.ordinal)
     return ActiveSegment(
       record: record, end: end, durableOrdinal: end.ordinal, batches: scan.batches,
       digest: scan.digest)
@@ -137,12 +135,7 @@ extension RecoveryPlanner {
     guard let tail else { return copy }
     let record = tail.source
     let source = record.header(group: state.group)
-    let file: any StorageFile
-    do {
-      file = try directory.open(record.fileName, .read)
-    } catch {
-      throw LogError(error)
-    }
+    let file = try LogError.wrapping { try directory.open(record.fileName, .read) }
     for var location in tail.batches where location.lastIndex >= header.firstIndex {
       location.firstIndex = max(location.firstIndex, header.firstIndex)
       do throws(FormatError) {

@@ -23,9 +23,7 @@ package struct SegmentCopy {
     self.header = header
     seed = header.seed
     digest = CRC32C.checksum(header.encoded().span)
-    end = SegmentEnd(
-      ordinal: 0, offset: Layout.segmentHeader, index: header.previousIndex,
-      term: header.previousTerm, checksum: header.checksum, termRuns: [])
+    end = SegmentEnd(after: header)
   }
 
   /// Reads the batch at `location`, verifies all its checksums again and appends it.

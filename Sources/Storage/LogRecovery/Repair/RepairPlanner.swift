@@ -346,11 +346,8 @@ struct RepairPlanner {
   /// Throws if reading the file's header fails with an I/O error, because the segment may still be
   /// intact.
   private func requireReadableHeader(_ name: String) throws(LogError) {
-    let header: TolerantRead
-    do throws(StorageError) {
-      header = try directory.open(name, .read).readTolerantly(Layout.segmentHeader, at: 0)
-    } catch {
-      throw LogError(error)
+    let header = try LogError.wrapping {
+      try directory.open(name, .read).readTolerantly(Layout.segmentHeader, at: 0)
     }
     if let sector = header.unreadable.first {
       throw RepairPlan.readError(sector, of: name, path: evidence.path, "the segment's entries")

@@ -408,14 +408,6 @@ struct SegmentChain {
   }
 
   private static func merged(_ ranges: [ClosedRange<LogIndex>]) -> [ClosedRange<LogIndex>] {
-    var merged: [ClosedRange<LogIndex>] = []
-    for range in ranges.sorted(by: { $0.lowerBound < $1.lowerBound }) {
-      if let last = merged.last, range.lowerBound <= last.upperBound + 1 {
-        merged[merged.count - 1] = last.lowerBound...max(last.upperBound, range.upperBound)
-      } else {
-        merged.append(range)
-      }
-    }
-    return merged
+    Loss.merged(ranges.map(Loss.init)).map { $0.first...$0.last! }
   }
 }

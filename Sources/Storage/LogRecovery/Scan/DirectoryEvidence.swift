@@ -11,9 +11,6 @@ package struct UnlistedFileEvidence: Sendable {
   package var detail: String
   package var failure: ReadFailure?
 
-  /// The unreadable byte ranges of the file.
-  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
-
   /// Whether the file could belong to a newly created log. False if its name or header has a
   /// segment sequence number or first index above 1.
   fileprivate var mayBeFirstSegment: Bool {

@@ -52,7 +52,6 @@ package enum ManifestCopy: Sendable {
     case .missing, .unusable, .unsupported: nil
     }
   }
-  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
 
   package var scan: ManifestScan? {
     if case .usable(let scan) = self { return scan }
@@ -176,7 +175,6 @@ package enum VoteCopy: Hashable, Sendable {
     if case .unreadable(let failure) = self { return failure }
     return nil
   }
-  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
 
   package var file: VoteFile? {
     if case .usable(let file) = self { return file }

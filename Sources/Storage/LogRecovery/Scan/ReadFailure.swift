@@ -23,16 +23,7 @@ public struct ReadFailure: Hashable, Sendable {
 
   /// Adds byte ranges, merging any that overlap or touch.
   mutating func add(_ ranges: [Range<Int>]) {
-    let ordered = (unreadable + ranges).sorted { $0.lowerBound < $1.lowerBound }
-    unreadable = []
-    for range in ordered where !range.isEmpty {
-      if let last = unreadable.last, last.upperBound >= range.lowerBound {
-        let end = max(last.upperBound, range.upperBound)
-        unreadable[unreadable.count - 1] = last.lowerBound..<end
-      } else {
-        unreadable.append(range)
-      }
-    }
+    unreadable = Array(RangeSet(unreadable + ranges).ranges)
   }
 
   /// Returns a failure with the `unreadable` ranges clamped to `bounds`, or `nil` if none remain.
@@ -45,17 +36,8 @@ public struct ReadFailure: Hashable, Sendable {
   /// Returns a failure with the `unreadable` ranges of `others` removed, or `nil` if none remain.
   /// Always returns `nil` if `affectsEntireFile` is true.
   func subtracting(_ others: [ReadFailure]) -> ReadFailure? {
-    var remaining = unreadable
-    for excluded in others.flatMap(\.unreadable) {
-      remaining = remaining.flatMap { range in
-        [
-          range.lowerBound..<max(range.lowerBound, min(range.upperBound, excluded.lowerBound)),
-          min(range.upperBound, max(range.lowerBound, excluded.upperBound))..<range.upperBound,
-        ]
-      }
-      remaining.removeAll(where: \.isEmpty)
-    }
-    return remaining.isEmpty ? nil : ReadFailure(error, unreadable: remaining)
+    let remaining = RangeSet(unreadable).subtracting(RangeSet(others.flatMap(\.unreadable)))
+    return remaining.isEmpty ? nil : ReadFailure(error, unreadable: Array(remaining.ranges))
   }
 
   /// Combines two failures of the same file, keeping the first error.

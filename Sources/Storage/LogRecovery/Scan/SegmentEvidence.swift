@@ -27,8 +27,6 @@ package struct SegmentEvidence: Sendable {
   /// in `scan`.
   package var failure: ReadFailure?
 
-  /// The unreadable byte ranges of the header and footer.
-  package var unreadable: [Range<Int>] { failure?.unreadable ?? [] }
   /// Whether the file exists but cannot be read at all.
   package var isUnopenable: Bool { failure?.affectsEntireFile == true }
 }

@@ -214,9 +214,7 @@ package struct SegmentScan: Sendable {
   init(header: SegmentHeader, fileBytes: Int) {
     self.header = header
     self.fileBytes = fileBytes
-    end = SegmentEnd(
-      ordinal: 0, offset: Layout.segmentHeader, index: header.previousIndex,
-      term: header.previousTerm, checksum: header.checksum, termRuns: [])
+    end = SegmentEnd(after: header)
     digest = 0
   }
 

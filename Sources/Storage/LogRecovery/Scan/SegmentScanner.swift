@@ -109,7 +109,7 @@ struct SegmentScanner {
       return try .broken(
         classifyInvalidFrame(page), nil, batchHeaderAfterInvalidFrame(page), error.message)
     }
-    if let error = orderError(frame) { return .broken(.outOfOrder, frame, nil, error.description) }
+    if let error = orderError(frame) { return .broken(.outOfOrder, frame, nil, error) }
     if !frame.kind.isKnown && !frame.kind.isIgnorable {
       return .unsupported(
         FormatError(.unsupported, "unsupported frame kind \(frame.kind.rawValue)", at: offset))
@@ -132,12 +132,12 @@ struct SegmentScanner {
       // Check the batch header before checksumming the body. Otherwise, a file with a misplaced
       // frame header on every page would take quadratic time to scan.
       if let error = orderError(frame, decoded) {
-        return .broken(.outOfOrder, frame, decoded, error.description)
+        return .broken(.outOfOrder, frame, decoded, error)
       }
       let batch = try Batch(body)
       try batch.verifyChecksums()
       if let error = orderError(frame, try batch.rows(), decoded) {
-        return .broken(.outOfOrder, frame, decoded, error.description)
+        return .broken(.outOfOrder, frame, decoded, error)
       }
       return .frame(frame, batch, bytes)
     } catch {
@@ -190,42 +190,41 @@ struct SegmentScanner {
   }
 
   /// Describes why a frame with a valid checksum does not belong here, or returns `nil` if it does.
-  private func orderError(_ frame: Frame) -> FrameOrderError? {
+  private func orderError(_ frame: Frame) -> String? {
     if frame.ordinal > ordinalMax {
-      return .ordinalTooLarge
+      return "frame's sequence number is too high for a file of this size"
     }
     if isPastBreak {
       return frame.ordinal < expectedOrdinal
-        ? .ordinalRegressed : nil
+        ? "frame is not newer than the previous frame" : nil
     }
     if frame.ordinal != expectedOrdinal {
-      return .unexpectedOrdinal
+      return "frame is out of sequence"
     }
     if frame.previousChecksum != scan.end.checksum {
-      return .brokenChain
+      return "frame is not chained to the previous frame's checksum"
     }
     if let index = frame.truncateAfter,
       index < scan.header.previousIndex || index > scan.end.index
     {
-      return .truncationOutOfRange(after: index, lastIndex: scan.end.index)
+      return
+        "truncation after index \(index) is outside the segment, which ends at \(scan.end.index)"
     }
     return nil
   }
 
-  private func orderError(_ frame: Frame, _ header: BatchHeader) -> FrameOrderError? {
-    if header.group != scan.header.group { return .foreignGroup(header.group) }
-    guard frame.skip < header.count else { return .allEntriesSkipped }
+  private func orderError(_ frame: Frame, _ header: BatchHeader) -> String? {
+    if header.group != scan.header.group { return "batch has the foreign group ID \(header.group)" }
+    guard frame.skip < header.count else { return "frame skips every entry of its batch" }
     return nil
   }
 
-  private func orderError(_ frame: Frame, _ rows: BatchRows, _ header: BatchHeader)
-    -> FrameOrderError?
-  {
+  private func orderError(_ frame: Frame, _ rows: BatchRows, _ header: BatchHeader) -> String? {
     if isPastBreak { return nil }
     let last = frame.truncateAfter ?? scan.end.index
     let first = header.firstIndex + LogIndex(frame.skip)
-    if first != last + 1 { return .unexpectedIndex(first, expected: last + 1) }
-    if rows[frame.skip].term < scan.term(at: last) { return .termRegressed(at: first) }
+    if first != last + 1 { return "batch starts at index \(first), expected \(last + 1)" }
+    if rows[frame.skip].term < scan.term(at: last) { return "term decreases at index \(first)" }
     return nil
   }
 

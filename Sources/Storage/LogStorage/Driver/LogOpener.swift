@@ -43,11 +43,7 @@ package enum LogOpener {
       // process that was creating the log.
       if !mayBeRepairable, try !hasLockFile(directory) { throw error }
     }
-    do {
-      return try directory.lock()
-    } catch {
-      throw LogError(error)
-    }
+    return try LogError.wrapping { try directory.lock() }
   }
 
   /// Returns whether the `LOCK` file exists, or throws if the directory is unfinished.
@@ -126,7 +122,8 @@ package enum LogOpener {
         if finding.verdict == .uninitialized, plan.opened.isClusterMember { continue }
         reporter.report(finding)
       }
-      try execute(plan, in: directory)
+      var executor = DiskExecutor(directory: directory)
+      try LogError.wrapping { try executor.run(plan.steps) }
       return plan
     }
     do {
@@ -148,17 +145,6 @@ package enum LogOpener {
       group: group, segmentBytes: segmentBytes,
       fullCopyBytesMax: min(256 << 10, segmentBytes / 2),
       manifestPreallocationBytes: options.manifestPreallocationBytes)
-  }
-
-  private static func execute(
-    _ plan: RecoveryPlan, in directory: any StorageDirectory
-  ) throws(LogError) {
-    var executor = DiskExecutor(directory: directory)
-    do {
-      try executor.run(plan.steps)
-    } catch {
-      throw LogError(error)
-    }
   }
 
   /// Scans the directory and plans its recovery, without modifying it.
