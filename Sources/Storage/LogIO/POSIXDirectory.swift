@@ -1,5 +1,5 @@
 private import CLogPOSIX
-import SystemPackage
+package import SystemPackage
 
 #if canImport(Darwin)
   internal import Darwin
@@ -312,7 +312,7 @@ private func openDirectory(_ path: String) throws(StorageError) -> Int32 {
 }
 
 /// Returns the calling thread's `errno`.
-func lastError() -> Errno { Errno(rawValue: errno) }
+package func lastError() -> Errno { Errno(rawValue: errno) }
 
 private func setErrno(_ value: Int32) { errno = value }
 

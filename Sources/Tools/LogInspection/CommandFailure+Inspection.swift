@@ -9,14 +9,7 @@ extension ExitStatus {
   static let differs = ExitStatus(rawValue: 1)
 
   init(_ severity: Verdict.Severity) {
-    switch severity {
-    case .clean: self = .clean
-    case .recoverable: self = .recoverable
-    case .corrupt: self = .corrupt
-    case .lost: self = .lost
-    case .refused: self = .refused
-    case .inputOutput: self = .ioError
-    }
+    self.init(rawValue: Int32(severity.rawValue))
   }
 
   /// Maps the error that ends a command to its exit status.

@@ -1,3 +1,4 @@
+import LogRecovery
 import LogBuffers
 import LogFormat
 import LogStorage
@@ -80,7 +81,7 @@ struct AppendSession {
     case let error as LineTooLong:
       CommandFailure(
         .badInput,
-        "line \(error.line) is longer than \(TextFormat.ungroupedCount(error.limit, "byte", "bytes")); "
+        "line \(error.line) is longer than \(RangeFormat.count(error.limit, "byte", "bytes")); "
           + "the preceding lines were appended. Raise --max-entry-bytes or shorten the line.")
     case let error as OutputError:
       // A broken pipe normally ends a command silently. Here it is reported like any other output
@@ -96,10 +97,10 @@ struct AppendSession {
   private func printSummary(_ summary: Acknowledger.Summary, syncs: Int) {
     let seconds = (ContinuousClock.now - start) / .seconds(1)
     StandardError.line(
-      TextFormat.ungroupedCount(summary.entries, "entry", "entries") + ", "
-        + TextFormat.ungroupedCount(summary.bytes, "byte", "bytes")
+      RangeFormat.count(summary.entries, "entry", "entries") + ", "
+        + RangeFormat.count(summary.bytes, "byte", "bytes")
         + ", \(TextFormat.decimal(seconds, 2)) seconds, "
-        + TextFormat.ungroupedCount(syncs, "sync", "syncs"))
+        + RangeFormat.count(syncs, "sync", "syncs"))
   }
 }
 

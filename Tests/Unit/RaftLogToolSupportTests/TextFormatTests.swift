@@ -11,8 +11,6 @@ import Testing
     #expect(TextFormat.count(UInt64.max) == "18,446,744,073,709,551,615")
     #expect(TextFormat.count(1, "batch", "batches") == "1 batch")
     #expect(TextFormat.count(2, "batch", "batches") == "2 batches")
-    #expect(TextFormat.ungroupedCount(1, "entry", "entries") == "1 entry")
-    #expect(TextFormat.ungroupedCount(12345, "entry", "entries") == "12345 entries")
   }
 
   @Test func byteSizesShowDecimalOnlyIfInexact() {

@@ -72,7 +72,7 @@ public enum Verdict: String, Hashable, Sendable, CaseIterable {
   /// Verdict AC: No valid snapshot holds the state or the membership that precedes the log.
   case snapshotLost = "AC"
 
-  /// The seriousness of a finding, in increasing order.
+  /// The seriousness of a finding, in increasing order. `walinspect` exits with the raw value.
   public enum Severity: Int, Sendable, Comparable, CaseIterable {
     /// No action is needed.
     case clean = 0

@@ -254,7 +254,7 @@ struct Salvage: InspectCommand {
   private static func finish(_ file: FileDescriptor, name: String) throws {
     guard fullSync(file.rawValue) == 0 else {
       throw CommandFailure(
-        .ioError, "cannot sync \(name): \(SystemError.last); it may be incomplete")
+        .ioError, "cannot sync \(name): \(lastError()); it may be incomplete")
     }
     do {
       try file.close()

@@ -1,3 +1,4 @@
+import LogRecovery
 import LogBuffers
 import LogFormat
 import LogIO
@@ -170,7 +171,7 @@ struct ServeSession: Sendable {
       if let error {
         throw CommandFailure(
           .badInput,
-          "line \(error.line) is longer than \(TextFormat.ungroupedCount(error.limit, "byte", "bytes")); "
+          "line \(error.line) is longer than \(RangeFormat.count(error.limit, "byte", "bytes")); "
             + "the preceding lines were proposed")
       }
     }

@@ -24,13 +24,6 @@ package enum TextFormat {
     "\(count(value)) \(value == 1 ? singular : plural)"
   }
 
-  /// Formats a count with a noun but without thousands separators, for output that scripts parse.
-  package static func ungroupedCount(
-    _ value: some BinaryInteger, _ singular: String, _ plural: String
-  ) -> String {
-    "\(value) \(value == 1 ? singular : plural)"
-  }
-
   /// Formats a size in the largest binary unit that fits, with one decimal place if it is inexact.
   /// Rounds down, so that an almost full file never appears full.
   package static func bytes(_ value: Int) -> String {

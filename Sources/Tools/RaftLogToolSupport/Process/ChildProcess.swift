@@ -1,3 +1,4 @@
+import LogIO
 import Synchronization
 package import SystemPackage
 
@@ -166,13 +167,13 @@ package final class ChildProcess: Sendable {
     // Wait without reaping first, so that `send` and `killAll` cannot signal a reused process ID.
     var information = unsafe siginfo_t()
     while unsafe waitid(P_PID, id_t(id), &information, WEXITED | WNOWAIT) < 0 {
-      guard SystemError.last == .interrupted else { throw SystemError.last }
+      guard lastError() == .interrupted else { throw lastError() }
     }
     _ = Self.registry.withLock { $0.ids.remove(id) }
     return try isReaped.withLock { isReaped throws(Errno) in
       isReaped = true
       var status: Int32 = 0
-      guard unsafe waitpid(id, &status, 0) == id else { throw SystemError.last }
+      guard unsafe waitpid(id, &status, 0) == id else { throw lastError() }
       // The low 7 bits hold the signal number, and bits 8 to 15 hold the exit status.
       let signal = status & 0x7F
       return signal == 0 ? .exited(status >> 8 & 0xFF) : .killed(signal)

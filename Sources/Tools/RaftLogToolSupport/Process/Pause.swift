@@ -1,10 +1,4 @@
-#if canImport(Darwin)
-  import Darwin
-#elseif canImport(Musl)
-  import Musl
-#else
-  import Glibc
-#endif
+import LogIO
 
 /// Sleeps between polls of state that another process changes.
 package enum Pause {
@@ -13,6 +7,6 @@ package enum Pause {
   package static func milliseconds(_ count: Int32) {
     // No other process can change in-memory directories, so waiting is pointless.
     if CommandEnvironment.current?.isInMemory == true { return }
-    _ = poll(nil, 0, count)
+    BlockingThread.sleep(for: .milliseconds(count))
   }
 }

@@ -1,3 +1,4 @@
+import LogIO
 package import LogBuffers
 import SystemPackage
 
@@ -72,7 +73,7 @@ package final class StandardInput: Sendable {
       pollfd(fd: stopPipe.readEnd.rawValue, events: Int16(POLLIN), revents: 0),
     ]
     while unsafe poll(&requests, nfds_t(requests.count), -1) < 0 {
-      if errno != EINTR { throw InputError(reason: SystemError.last) }
+      if errno != EINTR { throw InputError(reason: lastError()) }
     }
     return requests[1].revents == 0
   }

@@ -1,5 +1,5 @@
+import LogIO
 import CLogProbe
-import RaftLogToolSupport
 import SystemPackage
 
 /// A failed system call in a probe.
@@ -14,7 +14,7 @@ struct ProbeError: Error, CustomStringConvertible {
 
   /// Throws an error with the current `errno` if `status` is negative.
   static func check(_ path: String, _ status: some SignedInteger) throws(ProbeError) {
-    if status < 0 { throw ProbeError(path: path, errno: SystemError.last) }
+    if status < 0 { throw ProbeError(path: path, errno: lastError()) }
   }
 }
 

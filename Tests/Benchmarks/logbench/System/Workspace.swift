@@ -34,7 +34,7 @@ final class Workspace: Sendable {
     _ = try POSIXDirectory(path: base, create: true)
     path = "\(base)/logbench.\(getpid())"
     guard unsafe mkdir(path, 0o755) == 0 else {
-      throw StorageError(.makeDirectory, path: path, errno: SystemError.last)
+      throw StorageError(.makeDirectory, path: path, errno: lastError())
     }
     disk = Disk(of: path)
   }
