@@ -51,11 +51,6 @@ package struct BatchBuilder: ~Copyable {
     framedBytes + Layout.roundUpToPage(max(0, termRuns.count - 2) * SegmentFooter.termRunBytes)
   }
 
-  /// Returns the maximum size on disk of a batch with a single entry of `payload` bytes.
-  package static func framedBytes(payload: Int) -> Int {
-    Layout.roundUpToPage(payloadOffset + payload + Layout.tableRow)
-  }
-
   /// Returns whether the batch has room for an entry of `payload` bytes with this term and time.
   ///
   /// The total payload must not exceed `limit` bytes. The format also limits the total payload, the

@@ -1,7 +1,6 @@
 import LogArchive
 import LogIO
 import LogRecovery
-import LogStorage
 import RaftLogToolSupport
 
 extension ExitStatus {

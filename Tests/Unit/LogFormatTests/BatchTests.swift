@@ -87,7 +87,10 @@ struct BatchTests {
   @Test func framedBytesPredictsEncodedSize() {
     for count in [0, 1, 3955, 3956, 3957, 8000, 100_000] {
       let sample = SampleBatch(SampleBatch.entries([Sample.randomBytes(count)]), compression: .none)
-      #expect(BatchBuilder.framedBytes(payload: count) == sample.framed.count)
+      var single = BatchBuilder(group: Sample.group, firstIndex: 1)
+      single.append(Sample.randomBytes(count).span, kind: .data, term: 1)
+      let predicted = single.framedBytes
+      #expect(predicted == sample.framed.count)
     }
     var builder = BatchBuilder(group: Sample.group, firstIndex: 1)
     for i in 0..<50 { builder.append(Sample.randomBytes(i * 20).span, kind: .data, term: 1) }

@@ -1,4 +1,3 @@
-import LogBuffers
 package import LogFormat
 package import LogIO
 package import LogRecovery

@@ -1,5 +1,4 @@
 import LogFormat
-import LogIO
 import LogRecovery
 
 /// Decides when to repack which segments, and runs one `SegmentRepack` at a time.

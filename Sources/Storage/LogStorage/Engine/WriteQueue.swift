@@ -71,8 +71,6 @@ struct EncodedBatch {
   }
 
   var last: LogIndex { batch.header.lastIndex }
-  /// The number of leading entries that are not appended.
-  var skip: Int { Int(first - batch.header.firstIndex) }
   /// The size that counts toward `EngineOptions.pendingBytesMax`.
   var pendingBytes: Int { batch.bytes.count }
   /// The segment space that the batch needs, including its share of the footer.

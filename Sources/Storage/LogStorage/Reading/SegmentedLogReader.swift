@@ -2,7 +2,6 @@ import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery
-import Synchronization
 
 /// Reads entries from an open log, concurrently with the writer.
 ///

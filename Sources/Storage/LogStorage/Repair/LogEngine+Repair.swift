@@ -1,5 +1,4 @@
 package import LogFormat
-import LogIO
 package import LogRecovery
 
 /// A new segment that will replace a corrupt segment or sparse ones.

@@ -1,4 +1,3 @@
-import LogBuffers
 public import LogFormat
 
 extension SegmentedLog {

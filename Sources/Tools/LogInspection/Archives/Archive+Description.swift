@@ -1,7 +1,6 @@
 package import LogArchive
 import LogFormat
 import LogRecovery
-import LogStorage
 import RESPKeyspace
 package import RaftLogToolSupport
 import RaftRuntime

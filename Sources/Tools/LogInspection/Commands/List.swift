@@ -1,5 +1,4 @@
 import ArgumentParser
-import LogFormat
 import LogRecovery
 import RaftLogToolSupport
 

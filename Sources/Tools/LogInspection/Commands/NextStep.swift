@@ -1,5 +1,4 @@
 import LogRecovery
-import LogStorage
 import RaftLogToolSupport
 import RaftNode
 

@@ -1,4 +1,3 @@
-import LogArchive
 import LogBuffers
 import LogFormat
 import RESPKeyspace

@@ -1,4 +1,3 @@
-import LogBuffers
 import LogFormat
 import LogIO
 import LogRecovery

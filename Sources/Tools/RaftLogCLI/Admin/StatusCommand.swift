@@ -1,7 +1,5 @@
 import ArgumentParser
 import Configuration
-import NIOCore
-import RESPCodec
 import RaftClusterTools
 import RaftLog
 import RaftLogToolSupport

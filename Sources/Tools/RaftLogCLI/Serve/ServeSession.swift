@@ -1,6 +1,5 @@
 import LogRecovery
 import LogBuffers
-import LogFormat
 import LogIO
 import LogStorage
 import Logging
