@@ -15,6 +15,7 @@ package enum RangeFormat {
   }
 
   /// Returns a count with its noun, such as `1 batch` or `3 batches`.
+  /// Scripts parse the result, so it has no thousands separators.
   package static func count(_ value: Int, _ singular: String, _ plural: String) -> String {
     "\(value) \(value == 1 ? singular : plural)"
   }
