@@ -82,7 +82,6 @@ package final class SimulatedWorld: Sendable {
   }
 
   func add(_ host: SimulatedHost) { state.withLock { $0.hosts[host.id] = host } }
-  func host(_ id: NodeID) -> SimulatedHost? { state.withLock { $0.hosts[id] } }
   func isolate(_ id: NodeID) { state.withLock { _ = $0.isolated.insert(id) } }
   package func separate(_ a: NodeID, from b: NodeID) {
     state.withLock { $0.separated += [(a, b), (b, a)] }

@@ -178,3 +178,10 @@ import Testing
     #expect(throws: (any Error).self) { try KeyspaceSummary { nil } }
   }
 }
+
+extension Command {
+  /// Whether the command can add data. See `WriteCommand.canGrow`.
+  fileprivate var canGrow: Bool {
+    if case .write(let write) = self { write.canGrow } else { false }
+  }
+}

@@ -62,8 +62,6 @@ package enum Command: Hashable, Sendable {
 }
 
 extension Command {
-  /// Whether the command can add data. See `WriteCommand.canGrow`.
-  package var canGrow: Bool { if case .write(let write) = self { write.canGrow } else { false } }
 
   /// The version of the state machine that introduced the command, or the newest of its options.
   /// There is no default, so that a new command cannot enter the log without stating one.

@@ -9,16 +9,10 @@ package struct RecordLocation: Hashable, Sendable {
   /// The offset in the entry's payload.
   package var offset: UInt32
   package var size: UInt32
-
-  package init(index: LogIndex, offset: UInt32, size: UInt32) {
-    (self.index, self.offset, self.size) = (index, offset, size)
-  }
 }
 
 /// The ID of a record and the location of its body.
 package struct StreamRecord: Hashable, Sendable {
   package var id: StreamID
   package var location: RecordLocation
-
-  package init(id: StreamID, location: RecordLocation) { (self.id, self.location) = (id, location) }
 }
