@@ -138,11 +138,11 @@ let package = Package(
       collections("HashTreeCollections"), logging, nio("NIOCore"), nio("NIOPosix"), lifecycle),
 
     module(
-      "Sources/Testing/SimulatedIO", "LogBuffers", "LogFormat", "LogIO", collections("HeapModule"),
+      "Sources/Testing/SimulatedIO", "LogBuffers", "LogIO", collections("HeapModule"),
       system),
     module(
-      "Sources/Testing/RaftLogTesting", "LogArchive", "LogBuffers", "LogFormat", "LogIO",
-      "LogStorage", "Raft", "RaftLog", "RaftNode", "SimulatedIO", logging, system),
+      "Sources/Testing/RaftLogTesting", "LogFormat", "LogStorage", "Raft", "RaftLog", "RaftNode",
+      "SimulatedIO", logging),
 
     module(
       "Sources/Tools/RaftLogToolSupport", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
@@ -165,13 +165,17 @@ let package = Package(
 
     cModule("Tests/Simulation/CLogSeed"),
     module(
+      "Tests/Simulation/SimulatedStorage", "LogArchive", "LogBuffers", "LogFormat", "LogIO",
+      "SimulatedIO", system),
+    module(
       "Tests/Simulation/RaftSimulation", "CLogSeed", "LogBuffers", "LogFormat", "LogIO",
       "LogInspection", "LogRecovery", "LogStorage", "Raft", "RaftLogToolSupport", "RaftNode",
-      "SimulatedIO", arguments, system),
+      "SimulatedIO", "SimulatedStorage", arguments, system),
     module(
       "Tests/Simulation/RuntimeSimulation", "CLogSeed", "LogArchive", "LogBuffers", "LogFormat",
       "LogRecovery", "LogStorage", "RESPCodec", "RESPKeyspace", "RESPServer", "Raft", "RaftLog",
-      "RaftLogTesting", "RaftNode", "RaftSimulation", "SimulatedIO", logging, nio("NIOCore"),
+      "RaftLogTesting", "RaftNode", "RaftSimulation", "SimulatedIO", "SimulatedStorage", logging,
+      nio("NIOCore"),
       nio("NIOEmbedded")),
     program(
       "Tests/Simulation/raftlog-sim", "CLogPOSIX", "CLogSeed", "LogBuffers", "LogFormat", "LogIO",
@@ -186,10 +190,11 @@ let package = Package(
     tests("LogIOTests", "LogBuffers", "LogIO", "TestSupport", system),
     tests(
       "LogRecoveryTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
-      "SimulatedIO", "TestSupport", system),
+      "SimulatedIO", "SimulatedStorage", "TestSupport", system),
     tests(
       "LogStorageTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
-      "SimulatedIO", "TestSupport", inMemoryLogging, logging, lifecycle, system, exclude: ["Golden"]
+      "SimulatedIO", "SimulatedStorage", "TestSupport", inMemoryLogging, logging, lifecycle, system,
+      exclude: ["Golden"]
     ),
     tests(
       "RaftTests", "LogFormat", "Raft", "RaftSimulation", "TestSupport", system,
@@ -206,7 +211,8 @@ let package = Package(
       inMemoryLogging, logging, nio("NIOCore"), nio("NIOEmbedded"), nio("NIOPosix"), lifecycle),
     tests(
       "RaftLogTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
-      "RaftClusterTools", "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO", "TestSupport",
+      "RaftClusterTools", "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO",
+      "SimulatedStorage", "TestSupport",
       metrics, inMemoryTracing, logging, nio("NIOCore"), nio("NIOPosix"), lifecycle, tracing,
       exclude: ["Golden"]),
     tests("RESPCodecTests", "LogBuffers", "RESPCodec"),
@@ -220,7 +226,7 @@ let package = Package(
     tests(
       "RaftLogTestingTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
       "LogStorage", "Raft",
-      "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO"),
+      "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO", "SimulatedStorage"),
     tests(
       "RaftSimulationTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
       "RaftNode", "RaftSimulation", "SimulatedIO", "TestSupport", arguments),

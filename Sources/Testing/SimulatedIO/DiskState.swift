@@ -36,7 +36,7 @@ package struct SimulatedInode: Sendable {
   private static let zeros = [UInt8](repeating: 0, count: 64 << 10)
 
   /// Appends zeros by copying chunks, because debug builds append repeated elements byte by byte.
-  static func extend(_ bytes: inout [UInt8], to size: Int) {
+  package static func extend(_ bytes: inout [UInt8], to size: Int) {
     while bytes.count < size {
       bytes.append(contentsOf: zeros[..<min(size - bytes.count, zeros.count)])
     }
@@ -58,20 +58,10 @@ package struct SimulatedInode: Sendable {
     }
     dirtySectors = []
   }
-
-  /// The dirty sectors that differ from their durable contents.
-  package var unsyncedSectors: [Int] {
-    dirtySectors.filter { sector in
-      let range = DiskState.byteRange(sector, content.count)
-      guard !range.isEmpty else { return false }
-      if range.upperBound <= durable.count { return content[range] != durable[range] }
-      return range.contains { content[$0] != ($0 < durable.count ? durable[$0] : 0) }
-    }
-  }
 }
 
 /// A directory change that is not yet durable.
-enum DirectoryChange: Sendable {
+package enum DirectoryChange: Sendable {
   case set(String, Int)
   case remove(String)
   case move(String, String, Int)
@@ -84,7 +74,7 @@ enum DirectoryChange: Sendable {
     }
   }
 
-  func apply(to entries: inout [String: Int]) {
+  package func apply(to entries: inout [String: Int]) {
     switch self {
     case .set(let name, let inode): entries[name] = inode
     case .remove(let name): entries[name] = nil
@@ -112,20 +102,13 @@ package struct DiskState: Sendable {
   /// The inode number of each path, including unsynced directory changes.
   package var entries: [String: Int] = [:]
   /// The directory entries that have been synced.
-  var durableEntries: [String: Int] = [:]
-  var pendingEntries: [DirectoryChange] = []
+  package var durableEntries: [String: Int] = [:]
+  package internal(set) var pendingEntries: [DirectoryChange] = []
 
   /// Returns the byte range of a sector, clamped to the file size.
   package static func byteRange(_ sector: Int, _ size: Int) -> Range<Int> {
     let start = min(sector * Self.sectorBytes, size)
     return start..<min((sector + 1) * Self.sectorBytes, size)
-  }
-
-  /// Returns the complete sectors that contain a nonzero byte.
-  package static func writtenSectors(_ content: [UInt8]) -> [Int] {
-    (0..<content.count / sectorBytes).filter {
-      content[byteRange($0, content.count)].contains { $0 != 0 }
-    }
   }
 
   /// The state after a power loss that discards all unsynced changes.
@@ -157,6 +140,24 @@ package struct DiskState: Sendable {
   }
 }
 
+/// The effect of a crash on an unsynced change. Tests require coverage of every case.
+package enum CrashOutcome: String, Sendable, CaseIterable {
+  /// A sector has its new contents.
+  case kept
+  /// A sector has its old contents.
+  case dropped
+  /// A sector that was being written reads as zeros.
+  case zero
+  /// A sector that was being written reads as garbage.
+  case garbage
+  /// Within one file, some sector writes persisted and others were lost.
+  case torn
+  /// A file reverted to its size at the last sync.
+  case oldSize
+  /// At least one directory change was lost.
+  case oldEntries
+}
+
 /// The files on a disk after a crash, sorted by name.
 package struct DiskImage: Sendable {
   package var files: [(name: String, content: [UInt8])]
@@ -183,17 +184,5 @@ package struct DiskImage: Sendable {
     }
     state.durableEntries = state.entries
     return state
-  }
-
-  /// A hash of the file names and contents, used to deduplicate images.
-  package var hash: UInt64 {
-    var hash: UInt64 = 0xCBF2_9CE4_8422_2325
-    for file in files {
-      for byte in file.name.utf8 { hash = (hash ^ UInt64(byte)) &* 0x100_0000_01B3 }
-      let crc = unsafe CRC32C.checksum(file.content.span.bytes)
-      hash = (hash ^ UInt64(crc)) &* 0x100_0000_01B3
-      hash = (hash ^ UInt64(file.content.count)) &* 0x100_0000_01B3
-    }
-    return hash
   }
 }

@@ -5,6 +5,7 @@ import LogStorage
 import RaftLogTesting
 import RaftNode
 import SimulatedIO
+import SimulatedStorage
 
 /// Compares an archive with the committed history, which it learns from the nodes' state machines.
 ///

@@ -3,6 +3,7 @@ import LogBuffers
 import LogFormat
 import RaftLog
 import RaftLogTesting
+import SimulatedStorage
 
 /// The archive of one run: its options, and the faults between the nodes and the store.
 ///

@@ -3,6 +3,7 @@ import Raft
 import RaftLog
 import RaftLogTesting
 import SimulatedIO
+import SimulatedStorage
 
 extension RuntimeCluster {
   func perform(_ action: RuntimeAction) throws {

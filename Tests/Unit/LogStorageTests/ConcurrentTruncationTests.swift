@@ -3,7 +3,7 @@ import LogBuffers
 import LogFormat
 import LogIO
 import LogStorage
-import SimulatedIO
+import SimulatedStorage
 import Synchronization
 import SystemPackage
 import TestSupport

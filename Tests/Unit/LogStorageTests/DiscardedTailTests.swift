@@ -3,6 +3,7 @@ import LogFormat
 import LogIO
 import LogStorage
 import SimulatedIO
+import SimulatedStorage
 import TestSupport
 import Testing
 

@@ -3,6 +3,7 @@ import LogIO
 import LogRecovery
 import LogStorage
 import SimulatedIO
+import SimulatedStorage
 import SystemPackage
 import TestSupport
 import Testing

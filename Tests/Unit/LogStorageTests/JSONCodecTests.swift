@@ -1,5 +1,5 @@
 import LogStorage
-import SimulatedIO
+import SimulatedStorage
 import TestSupport
 import Testing
 

@@ -4,6 +4,7 @@ import LogIO
 import LogRecovery
 import LogStorage
 import SimulatedIO
+import SimulatedStorage
 import SystemPackage
 import TestSupport
 import Testing

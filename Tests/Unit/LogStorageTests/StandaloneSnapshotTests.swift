@@ -1,5 +1,6 @@
 import LogStorage
 import SimulatedIO
+import SimulatedStorage
 import Synchronization
 import Testing
 

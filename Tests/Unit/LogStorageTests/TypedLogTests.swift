@@ -2,6 +2,7 @@ import LogStorage
 import Logging
 import ServiceLifecycle
 import SimulatedIO
+import SimulatedStorage
 import TestSupport
 import Testing
 

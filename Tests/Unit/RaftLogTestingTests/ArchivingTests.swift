@@ -4,6 +4,7 @@ import Raft
 import RaftLog
 import RaftLogTesting
 import SimulatedIO
+import SimulatedStorage
 import Testing
 
 @Suite struct ArchivingTests {

@@ -3,6 +3,7 @@ import LogBuffers
 import LogFormat
 import RaftLog
 import RaftLogTesting
+import SimulatedStorage
 import TestSupport
 import Testing
 

@@ -4,6 +4,7 @@ import LogStorage
 import RaftLogTesting
 import RaftNode
 import SimulatedIO
+import SimulatedStorage
 import Synchronization
 import TestSupport
 import Testing

@@ -1,7 +1,7 @@
 import LogFormat
 import LogStorage
 import RaftLogTesting
-import SimulatedIO
+import SimulatedStorage
 import Testing
 
 /// Tests the times of replicated entries, with clocks that are wrong.

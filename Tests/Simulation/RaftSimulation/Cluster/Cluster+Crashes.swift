@@ -4,6 +4,7 @@ import LogStorage
 import Raft
 import RaftNode
 import SimulatedIO
+import SimulatedStorage
 
 // Shutdowns, crashes and restarts. After a restart, a node must recover all durable entries or have
 // a loss record that covers them.

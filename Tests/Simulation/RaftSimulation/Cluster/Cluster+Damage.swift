@@ -2,6 +2,7 @@ import LogFormat
 import Raft
 import RaftNode
 import SimulatedIO
+import SimulatedStorage
 
 // Injects disk damage, and determines from the true state of all members whether the cluster must
 // recover from it without an operator. It must, except in these cases:

@@ -1,5 +1,6 @@
 import LogFormat
 import SimulatedIO
+import SimulatedStorage
 
 /// What injected damage has destroyed in a data directory, determined from the damaged bytes rather
 /// than from the node's own findings.

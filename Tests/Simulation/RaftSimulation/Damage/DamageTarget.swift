@@ -1,6 +1,7 @@
 import LogFormat
 import LogRecovery
 import SimulatedIO
+import SimulatedStorage
 
 /// An undamaged data directory, for which a simulator chooses damage and predicts the consequences.
 struct DamageTarget {

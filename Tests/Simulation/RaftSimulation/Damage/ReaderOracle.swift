@@ -6,6 +6,7 @@ import LogRecovery
 import LogStorage
 import RaftNode
 package import SimulatedIO
+import SimulatedStorage
 
 #if canImport(Darwin)
   import Darwin

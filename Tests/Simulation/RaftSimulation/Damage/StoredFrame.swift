@@ -1,6 +1,7 @@
 import LogBuffers
 import LogFormat
 import SimulatedIO
+import SimulatedStorage
 
 /// A frame with a valid header. The simulator locates frames itself, so that its predictions do not
 /// depend on the recovery code under test.

@@ -4,6 +4,7 @@ import LogIO
 import LogRecovery
 import LogStorage
 import SimulatedIO
+import SimulatedStorage
 
 /// The coverage counters and failures of one or more `RepairExplorer` runs.
 package struct RepairReport: Sendable {

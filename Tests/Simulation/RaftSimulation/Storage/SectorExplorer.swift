@@ -3,6 +3,7 @@ import LogIO
 import LogRecovery
 import LogStorage
 import SimulatedIO
+import SimulatedStorage
 import SystemPackage
 
 /// The coverage counters and failures of a `SectorExplorer`.

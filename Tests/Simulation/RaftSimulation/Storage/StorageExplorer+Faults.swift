@@ -3,6 +3,7 @@ import LogIO
 import LogRecovery
 import LogStorage
 import SimulatedIO
+import SimulatedStorage
 
 // I/O fault injection. As in SQLite's tests, a workload runs repeatedly, and the Nth disk call
 // fails in the Nth run.

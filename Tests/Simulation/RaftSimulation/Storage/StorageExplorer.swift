@@ -4,6 +4,7 @@ import LogIO
 import LogRecovery
 import LogStorage
 package import SimulatedIO
+import SimulatedStorage
 
 /// The coverage counters and failures of one or more `StorageExplorer` runs.
 package struct StorageReport: Sendable {

@@ -4,6 +4,7 @@ import LogFormat
 import RaftLog
 import RaftLogTesting
 import RaftSimulation
+import SimulatedStorage
 
 /// Knows the true history of a cluster and of its copies, and checks an archive against them.
 final class BackupOracle: @unchecked Sendable {

@@ -8,6 +8,7 @@ import RaftLogTesting
 import RaftNode
 import RaftSimulation
 import SimulatedIO
+import SimulatedStorage
 
 /// Performs the actions of a `BackupExplorer`, and checks the result of each backup.
 final class BackupRun: @unchecked Sendable {

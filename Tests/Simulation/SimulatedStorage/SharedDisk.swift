@@ -1,5 +1,6 @@
 import LogBuffers
 package import LogIO
+package import SimulatedIO
 
 /// A thread-safe wrapper around a `SimulatedDisk`, for testing a log that runs its own threads.
 ///

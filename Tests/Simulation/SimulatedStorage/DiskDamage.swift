@@ -1,4 +1,5 @@
 package import LogFormat
+package import SimulatedIO
 
 /// A change that a faulty device, file system or operator makes to the synced contents of one file.
 package struct DiskDamage: Sendable {
@@ -105,7 +106,10 @@ package struct DiskDamage: Sendable {
       return state.durableEntries[file] = nil
     }
     guard preservesSize else {
-      return state.inodes[inode] = SimulatedInode(content: damaged, durable: damaged)
+      state.inodes[inode].content = damaged
+      state.inodes[inode].durable = damaged
+      state.inodes[inode].dirtySectors = []
+      return
     }
     state.inodes[inode].durable = damaged
     for range in sectors
@@ -132,6 +136,13 @@ extension DiskDamage: CustomStringConvertible {
 }
 
 extension DiskState {
+  /// Returns the complete sectors that contain a nonzero byte.
+  package static func writtenSectors(_ content: [UInt8]) -> [Int] {
+    (0..<content.count / sectorBytes).filter {
+      content[byteRange($0, content.count)].contains { $0 != 0 }
+    }
+  }
+
   /// The sorted names of the files in the log directory whose directory entries are synced.
   package var syncedFiles: [String] {
     entries.filter { !$0.key.isInSubdirectory && durableEntries[$0.key] == $0.value }.keys.sorted()

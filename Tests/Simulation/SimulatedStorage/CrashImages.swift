@@ -1,22 +1,6 @@
+import LogBuffers
 package import LogFormat
-
-/// The effect of a crash on an unsynced change. Tests require coverage of every case.
-package enum CrashOutcome: String, Sendable, CaseIterable {
-  /// A sector has its new contents.
-  case kept
-  /// A sector has its old contents.
-  case dropped
-  /// A sector that was being written reads as zeros.
-  case zero
-  /// A sector that was being written reads as garbage.
-  case garbage
-  /// Within one file, some sector writes persisted and others were lost.
-  case torn
-  /// A file reverted to its size at the last sync.
-  case oldSize
-  /// At least one directory change was lost.
-  case oldEntries
-}
+package import SimulatedIO
 
 /// Determines which unsynced directory changes can survive a crash.
 package enum DirectoryModel: Sendable {
@@ -221,5 +205,31 @@ package struct CrashImages {
     }
     let files = entries.sorted { $0.key < $1.key }.map { ($0.key, contents[$0.value]!) }
     return DiskImage(files: files, hasGarbage: observed.contains(.garbage), outcomes: observed)
+  }
+}
+
+extension SimulatedInode {
+  /// The dirty sectors that differ from their durable contents.
+  package var unsyncedSectors: [Int] {
+    dirtySectors.filter { sector in
+      let range = DiskState.byteRange(sector, content.count)
+      guard !range.isEmpty else { return false }
+      if range.upperBound <= durable.count { return content[range] != durable[range] }
+      return range.contains { content[$0] != ($0 < durable.count ? durable[$0] : 0) }
+    }
+  }
+}
+
+extension DiskImage {
+  /// A hash of the file names and contents, used to deduplicate images.
+  package var hash: UInt64 {
+    var hash: UInt64 = 0xCBF2_9CE4_8422_2325
+    for file in files {
+      for byte in file.name.utf8 { hash = (hash ^ UInt64(byte)) &* 0x100_0000_01B3 }
+      let crc = unsafe CRC32C.checksum(file.content.span.bytes)
+      hash = (hash ^ UInt64(crc)) &* 0x100_0000_01B3
+      hash = (hash ^ UInt64(file.content.count)) &* 0x100_0000_01B3
+    }
+    return hash
   }
 }
