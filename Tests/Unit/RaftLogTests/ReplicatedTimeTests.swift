@@ -116,7 +116,7 @@ import Testing
     #expect(try await errorOfNextEntry(after: .zero) == 0)
   }
 
-  /// All clocks are fast, and two are corrected while the third node is away. Once the other two have
+  /// All clocks are wrong, and two are corrected while the third node is away. Once the other two have
   /// led for a while, no restart or election may bring the error back.
   @Test(arguments: 1...300 as ClosedRange<UInt64>) func correctionIsPermanent(seed: UInt64)
     async throws
@@ -125,7 +125,8 @@ import Testing
       ReplicatedLog(codec: .json(Int.self), configuration: $0)
     }
     var random = SplitMix64(seed: seed)
-    var errors = Array(repeating: random.pick(from: [3000, 20_000, Self.month])!, count: 4)
+    var errors = Array(
+      repeating: random.pick(from: [3000, 20_000, Self.month, -Self.month])!, count: 4)
     func wait(_ milliseconds: Int...) throws {
       for node in cluster.nodes where cluster.isUp(node) {
         cluster.host(of: node).setWallClockError(milliseconds: errors[Int(node)])
@@ -158,7 +159,8 @@ import Testing
         try await log.entries(from: .index(log.append(0))).first { _ in true }
       }
       let now = LogTime(milliseconds: UInt64(SimulatedHost.wallClockStart)) + cluster.now
-      try #require(entry?.time ?? now < now + .seconds(1))
+      // A restart beside a slow clock can lose the time since the last entry.
+      try #require((now - cluster.now...now + .seconds(1)).contains(entry?.time ?? now))
     }
   }
 

@@ -38,7 +38,7 @@ package struct LogClock: Sendable {
   /// The log's time minus the monotonic time, in milliseconds.
   package private(set) var offset: Int64
   package var bounds = ClockBounds() { didSet { applyBounds() } }
-  /// When a leader's time last stepped back. Clocks that were read earlier have been corrected since.
+  /// When a leader last corrected this clock. Earlier readings of the wall clocks are outdated.
   package private(set) var lastCorrection = Duration.zero
   /// The timeline of the last leader, or 0 after a restart.
   private var timeline: UInt64 = 0
@@ -51,13 +51,23 @@ package struct LogClock: Sendable {
   }
 
   /// Follows the time in a leader's message.
-  mutating func follow(_ leader: ClockReading, at now: Duration) {
+  package mutating func follow(_ leader: ClockReading, at now: Duration) {
     let reported = Int64(leader.time.milliseconds) - now.totalMilliseconds
-    if leader.timeline != timeline, reported + Int64(LogTime.stepBackMin) < offset {
+    let (step, isNew) = (Int64(LogTime.stepBackMin), leader.timeline != timeline)
+    // A clock that falls behind its own timeline has stood still, as in a paused virtual machine.
+    if isNew && reported + step < offset || (isNew || isOnTimeline) && reported - step > offset {
       (bounds, lastCorrection) = (ClockBounds(), now)
     }
     offset = isOnTimeline && leader.timeline == timeline ? max(offset, reported) : reported
     (timeline, isOnTimeline) = (leader.timeline, true)
+    applyBounds()
+  }
+
+  /// Steps back to a time that the leader is known not to have passed, so that the drift of this
+  /// node's monotonic clock does not add up.
+  package mutating func limit(to time: LogTime, at now: Duration) {
+    guard isOnTimeline, self.time(at: now) > time + .seconds(1) else { return }
+    move(to: Int64(time.milliseconds) - now.totalMilliseconds)
     applyBounds()
   }
 

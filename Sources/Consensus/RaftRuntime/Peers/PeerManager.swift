@@ -135,7 +135,8 @@ final class PeerManager: @unchecked Sendable {
     member.clock.bounds = member.node.isVoter ? bounds : ClockBounds()
     publishTime(of: member)
     // An entry makes the correction durable: a node that has missed it can no longer be elected.
-    if member.clock.offset < previous, member.node.roleKind == .leader, !isAlone {
+    let step = (member.clock.offset &- previous).magnitude
+    if step > LogTime.stepBackMin, member.node.roleKind == .leader, !isAlone {
       context?.proposeTick()
     }
   }
@@ -280,6 +281,12 @@ extension PeerManager: PeerDelegate {
         // A peer with an older log may have missed the correction of a wrong time.
         if hello.lastEntry >= member.node.lastPosition {
           member.clock.catchUp(with: hello.logClock, at: host.now)
+        }
+        if address.id == member.node.status.leader,
+          hello.logClock.timeline == member.clock.reading(at: host.now).timeline
+        {
+          let roundTrip = host.now - .milliseconds(hello.requestTime)
+          member.clock.limit(to: hello.logClock.time + roundTrip, at: host.now)
         }
         updateClockBounds(of: member)
         if hello.isRecipientRolledBack

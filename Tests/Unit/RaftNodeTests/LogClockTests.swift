@@ -1,0 +1,29 @@
+import LogFormat
+import RaftNode
+import Testing
+
+/// Tests a follower whose monotonic clock is wrong, which the simulated hosts do not model.
+@Suite struct LogClockTests {
+  private var clock = LogClock(continuing: .epoch, at: .zero)
+
+  private mutating func follow(seconds: UInt64, at now: Duration) {
+    var reading = ClockReading()
+    (reading.time.milliseconds, reading.timeline) = (seconds * 1000, 1)
+    clock.follow(reading, at: now)
+  }
+
+  @Test mutating func pausedFollowerDiscardsItsBounds() {
+    follow(seconds: 100, at: .zero)
+    clock.bounds = ClockBounds(lower: 100_000, upper: 100_000)
+    follow(seconds: 111, at: .seconds(1))
+    #expect(clock.time(at: .seconds(1)).milliseconds == 111_000)
+  }
+
+  @Test mutating func onlyARoundTripMovesAFollowerBackWithinATimeline() {
+    follow(seconds: 100, at: .zero)
+    follow(seconds: 101, at: .seconds(60))
+    #expect(clock.time(at: .seconds(60)).milliseconds == 160_000)
+    clock.limit(to: LogTime(milliseconds: 101_005), at: .seconds(60))
+    #expect(clock.time(at: .seconds(60)).milliseconds == 101_005)
+  }
+}
