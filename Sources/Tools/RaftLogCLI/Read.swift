@@ -71,7 +71,7 @@ struct Read: RaftlogCommand {
     let doubts = Result { try scan.doubts(about: range.indices) }
     if follow { scan.closeRetainedFiles() }
     do {
-      try follow ? tail(view, from: first, directory) : print(view, from: first)
+      try follow ? tail(view, from: first, directory) : print(view, from: first, directory)
     } catch let error as LogError where error.code == .corrupt || error.code == .lost {
       // Errors from `LogTailer` already start with the directory path.
       let prefix = error.message.hasPrefix("\(directory.path): ") ? "" : "\(data.path): "
@@ -129,19 +129,30 @@ struct Read: RaftlogCommand {
   // MARK: Printing
 
   /// Prints the requested entries that existed at the time of the scan.
-  private func print(_ view: LogView, from first: LogIndex) throws {
+  private func print(_ view: LogView, from first: LogIndex, _ directory: POSIXDirectory) throws {
     var output = Output.standard
-    var since = since
-    do {
-      try view.replay(from: first, to: range.to ?? .max) { entries in
-        for entry in entries { try print(entry, since: &since, to: &output) }
-        return true
+    var (view, next, since) = (view, first, since)
+    var last = range.to ?? .max
+    let lastEntry = view.entry(at: view.lastIndex)
+    while true {
+      do {
+        try view.replay(from: next, to: last) { entries in
+          for entry in entries { try print(entry, since: &since, to: &output) }
+          next = entries.last!.index + 1
+          return true
+        }
+        return try output.flush()
+      } catch let error as LogError {
+        try output.flush()
+        // Continue after a repack. A truncation would have replaced the last entry.
+        guard error.storageError?.wasDeletedByWriter == true, let lastEntry,
+          let current = LogView(try StableScan(directory, pause: { Pause.milliseconds(20) })),
+          current.firstIndex <= next,
+          current.entry(at: lastEntry.index) == lastEntry
+        else { throw error }
+        (view, last) = (current, min(last, lastEntry.index))
       }
-    } catch let error as LogError {
-      try output.flush()
-      throw error
     }
-    try output.flush()
   }
 
   private func tail(_ view: LogView, from first: LogIndex, _ directory: POSIXDirectory) throws {

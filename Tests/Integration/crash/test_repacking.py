@@ -109,6 +109,19 @@ def test_reader_outlasts_a_writer_that_starts_later(log):
     assert first + stalled.stdout.read() == lines(1, 3000) and stalled.wait() == 0
 
 
+def test_reader_continues_after_a_repack_of_more_segments_than_it_keeps_open(log):
+    writer = log.writer(*NEVER, "--segment-bytes", 1 << 18)
+    writer.send(*map(line, range(1, 5001)))
+    assert writer.close() == 0
+    unread = log.segments()[-12]
+    script = 'ulimit -n 64 && exec raftlog read --data "$0"'
+    stalled = spawn("sh", "-c", script, log, stdout=subprocess.PIPE)
+    first = stalled.stdout.readline()
+    writer = log.writer(*EAGER)
+    wait_until(lambda: writer.send("later") and not unread.exists(), "a repack", interval=0)
+    assert first + stalled.stdout.read() == lines(1, 5000) and stalled.wait() == 0
+
+
 def test_acknowledged_entries_survive_sigkill_during_repacking(log, rounds, rng):
     stored = log.writer(*EAGER)
     stored.send(line(1))
