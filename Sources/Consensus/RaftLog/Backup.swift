@@ -167,6 +167,7 @@ package final class BackupJob {
         "the backup of \(directory.path) through index \(last) (\(time)) is incomplete: "
           + problems.joined(separator: ". Also, ") + ". Newest restore point: \(point)")
     }
+    try writer.deleteStarts(after: source.firstIndex)
     if let limit { try writer.prune(before: limit, keeping: first) }
     if let fork = writer.fork {
       throw ArchiveError(.forked, "backed up through index \(last) (\(time)), but \(fork)")
@@ -242,7 +243,9 @@ package final class BackupJob {
       try writer.flush()
       // The base comes last, so that an interrupted first backup has no restore point.
       if plan.addsBase { try writer.put(base, from: source.snapshot) { advance(Double($0)) } }
-      guard let used = writer.catalog.base(for: last) else {
+      guard let used = writer.catalog.base(for: last),
+        used.kind == .snapshot || used.previous.index < source.firstIndex
+      else {
         let missing = writer.catalog.missingEntries(in: base.indices.lowerBound..<last + 1).first
         let cause = damage.map { "; \($0.message)" } ?? ", which the newest valid snapshot needs"
         return "it lacks \(missing.map { RangeFormat.entries(ClosedRange($0)) } ?? "entries")"

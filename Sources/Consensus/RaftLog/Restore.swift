@@ -23,6 +23,8 @@ public struct Restore: Sendable {
   public var clusterName: String?
   /// A command for the state machine to apply after the restored entries.
   package var finalCommand: Bytes?
+  /// The time that `index` stands for.
+  package var time: LogTime?
 
   private var archive: Archive
   private let catalog: ArchiveCatalog
@@ -85,7 +87,13 @@ public struct Restore: Sendable {
   private func findBase(in catalog: ArchiveCatalog, after cause: ArchiveError? = nil)
     throws(ArchiveError) -> ArchiveObject
   {
-    if let base = catalog.base(for: index) { return base }
+    if let base = catalog.base(for: index) {
+      guard let time, base.kind == .start, base.last.index == index, base.times.upperBound > time
+      else { return base }
+      let reason =
+        "the entries through \(base.previous.index) are missing or corrupt, and may have been trimmed only later"
+      throw catalog.failure(.notRestorable, "cannot restore to \(time): \(reason)", near: index)
+    }
     let (code, reason) = cause.map { ($0.code, $0.message) } ?? catalog.obstacle(to: index)
     throw catalog.failure(code, "cannot restore to index \(index): \(reason)", near: index)
   }

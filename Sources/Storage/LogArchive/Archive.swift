@@ -127,12 +127,7 @@ public struct Archive: Sendable {
         "\(store.location) contains no archive; use exactly the location that the backups were "
           + "written to, without the subdirectory of a cluster or log")
     }
-    if let catalog = all.first(where: { $0.history == history }) { return catalog }
-    // The history may have begun new epochs since it was listed.
-    let matches = all.filter { catalog in
-      guard let history else { return !catalog.isAbandoned }
-      return catalog.history.group == history.group && catalog.lineage[history.epoch] != nil
-    }
+    let matches = all.filter { history == nil ? !$0.isAbandoned : $0.history == history }
     if matches.count == 1 { return matches[0] }
     let choices = (matches.isEmpty ? all : matches).map(\.description).joined(separator: ", ")
     let (code, problem): (ArchiveError.Code, String) =
@@ -152,7 +147,10 @@ public struct Archive: Sendable {
     let tips = catalog.listing.liveTips
     guard let tip = tips.first(where: { $0.epoch == catalog.history.epoch }) else { return }
     guard tips.count > 1 else {
-      throw ArchiveError(.foreign, "\(history) is the only remaining history, so it must stay")
+      throw ArchiveError(
+        .foreign,
+        "\(history) is the only history that is not abandoned; to resume another one, "
+          + "first write to its log and back that up")
     }
     let mark = ArchiveObject(.abandoned, of: catalog.history, at: tip.lastIndex)
     try request { try store.put(mark.name, size: 0) { nil } }

@@ -37,6 +37,12 @@ public struct ArchiveCatalog: Sendable {
   /// The highest term in any history of the group.
   package var lastTerm: Term { listing.objects.lazy.map(\.last.term).max() ?? 0 }
 
+  /// The index of the newest base and the earliest time in the next object, if there is one.
+  package var newestBase: (index: LogIndex, replacedAt: LogTime)? {
+    guard let index = bases.last?.last.index else { return nil }
+    return objects(containing: index + 1).first { _ in true }.map { (index, $0.times.lowerBound) }
+  }
+
   private func isUsable(_ object: ArchiveObject) -> Bool {
     !object.isMark && lineage.uses(object) && !damaged.contains(object)
   }
@@ -54,10 +60,14 @@ public struct ArchiveCatalog: Sendable {
   }
 
   private mutating func add(_ object: ArchiveObject) {
+    // The mark outlives the entries of its history, whose remainder must not pass for all of it.
+    if object.kind == .abandoned, object.history == history {
+      lastIndex = max(lastIndex, object.last.index)
+    }
     guard !object.isMark, lineage.uses(object) else { return }
     let indices = indices(of: object)
     lastIndex = max(lastIndex, indices.upperBound - 1)
-    guard !damaged.contains(object) else { return }
+    guard !damaged.contains(object), object.size > 0 || object.kind == .start else { return }
     if object.isBase {
       bases.insert(object, at: bases.partitioningIndex { $0.rank > object.rank })
     } else {
@@ -115,7 +125,7 @@ public struct ArchiveCatalog: Sendable {
     guard index <= lastIndex else {
       return (.notRestorable, "the archive ends at index \(lastIndex)")
     }
-    guard let base = bases.last(where: { firstPoint(of: $0) <= index }) else {
+    guard let base = bases.last(where: { $0.last.index <= index }) else {
       return (
         bases.isEmpty ? .missing : .notRestorable, "the archive has no snapshot at or before it"
       )
@@ -141,7 +151,7 @@ public struct ArchiveCatalog: Sendable {
   func oldestNeededBase(at time: LogTime, through index: LogIndex, keeping first: LogIndex)
     -> ArchiveObject?
   {
-    let limit = objects.lazy.filter { $0.times.upperBound > time }
+    let limit = objects.lazy.filter { $0.hasData(after: time) }
       .reduce(index) { min($0, $1.isBase ? $1.last.index : $1.previous.index) }
     return bases.last {
       $0.last.index <= limit && $0.previous.index < first && $0.times.upperBound <= time
@@ -164,19 +174,15 @@ public struct ArchiveCatalog: Sendable {
     let (first, ranges) = (base.indices.lowerBound, entries.ranges)
     let run = ranges[ranges.partitioningIndex { $0.upperBound > first }...].first
     let end = run?.contains(first) == true ? run!.upperBound : first
-    return end > firstPoint(of: base) ? firstPoint(of: base)..<end : nil
-  }
-
-  /// A later start must not hide the loss of entries that the log still had at an earlier index.
-  private func firstPoint(of base: ArchiveObject) -> LogIndex {
-    base == bases.first ? base.firstPoint : base.last.index
+    return end > base.last.index ? base.last.index..<end : nil
   }
 }
 
 extension ArchiveCatalog: CustomStringConvertible {
   /// The history with its last index, and the latest time in its last object.
   public var description: String {
-    let time = objects.last.map { ", \($0.times.upperBound)" } ?? ""
+    let time =
+      objects.last { indices(of: $0) == $0.indices }.map { ", \($0.times.upperBound)" } ?? ""
     return "\(history) (through index \(lastIndex)\(time))"
   }
 }

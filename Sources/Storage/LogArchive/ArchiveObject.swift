@@ -41,10 +41,12 @@ public struct ArchiveObject: Hashable, Sendable {
   var isBase: Bool { kind == .snapshot || kind == .start }
   /// Whether the object describes a history instead of holding a part of it.
   var isMark: Bool { kind == .epoch || kind == .abandoned }
-  /// The first index that can be restored from a base.
-  var firstPoint: LogIndex { kind == .start ? previous.index : last.index }
   /// Orders bases by age. A log that has had a snapshot always needs one.
-  var rank: (Int, LogIndex, LogIndex) { (kind == .snapshot ? 1 : 0, firstPoint, previous.index) }
+  var rank: (Int, LogIndex, LogIndex) {
+    kind == .snapshot ? (1, last.index, previous.index) : (0, previous.index, 0)
+  }
+
+  func hasData(after time: LogTime) -> Bool { kind != .start && times.upperBound > time }
 
   /// The name of the object in its store.
   public var name: String {

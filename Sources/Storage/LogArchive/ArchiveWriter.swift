@@ -124,6 +124,7 @@ package struct ArchiveWriter {
         epoch.firstIndex == index + 1 && unsentLinks.contains { $0.history.epoch == epoch.id }
       }
     }
+    if index == 0, tip.epoch == 0 { return epochs[0] }
     // The log has forgotten the epoch. An entry's time makes it unique.
     guard index < epochs[0].firstIndex, let local = entry(index) else { return nil }
     var cursor = Archive.Cursor(index...index, in: other)
@@ -356,6 +357,17 @@ package struct ArchiveWriter {
     return damaged.isEmpty
   }
 
+  /// Deletes the starts with trims that only a copy of the log has made, so that a restore cannot
+  /// fall back to them. The entries from `firstIndex` must be restorable without them.
+  package mutating func deleteStarts(after firstIndex: LogIndex) throws(ArchiveError) {
+    for base in catalog.bases
+    where base.kind == .start && base.previous.index >= firstIndex && base.last.index <= lastIndex {
+      try archive.request { try archive.store.delete(base.name) }
+      catalog.listing.objects.removeAll { $0 == base }
+      catalog.select(catalog.history.epoch)
+    }
+  }
+
   /// Deletes objects that no restore point at or after `time` needs, and no other history.
   ///
   /// The entries from `first` are kept. So are duplicates, because two pruners could each delete the
@@ -411,7 +423,7 @@ package struct ArchiveWriter {
     let unneeded = catalog.bases.filter { $0.rank >= base.rank }.map(\.previous.index).min()!
     func positions(where isExpired: (ArchiveObject) -> Bool) -> [Int] {
       objects.indices.filter {
-        isExpired(objects[$0]) && objects[$0].times.upperBound <= time
+        isExpired(objects[$0]) && !objects[$0].hasData(after: time)
           && !protected.uses(objects[$0])
       }
     }

@@ -54,7 +54,8 @@ public struct DirectoryArchiveStore: ArchiveStore {
     where !group.isRegular && ArchiveHistory.isDirectory(group.name) {
       var result = Result<Void, any Error>.success(())
       try POSIXDirectory(path: "\(location)/\(group.name)").forEachFile { file in
-        guard file.isRegular, case .success = result else { return }
+        guard case .success = result else { return }
+        // An object that is not a regular file is listed too, so that reading it is an error.
         result = Result { try visit("\(group.name)/\(file.name)", file.size) }
       }
       try result.get()

@@ -70,6 +70,29 @@ def test_backup_fails_if_a_copy_has_continued_the_archive(source):
     assert result.status != Exit.OK and "copied" in result.stderr
 
 
+def test_restore_does_not_fall_back_to_the_trim_of_a_copy(source):
+    shutil.copytree(source.path, "copy")
+    raftlog("trim", "--data", "copy", "--through", 7)
+    backup(Log("copy"))
+    source.append(["more"])
+    backup(source)
+    entry_objects()[0].write_bytes(b"corrupt")
+    restore(status=Exit.CORRUPT)
+
+
+def test_points_before_a_trim_need_the_trimmed_entries(source):
+    raftlog("trim", "--data", source, "--through", 5)
+    backup(source, to="late")
+    assert "index 9" in restore("--to-index", 7, source="late", status=Exit.NOT_FOUND).stderr
+
+
+def test_history_is_not_chosen_by_the_id_of_its_ancestor(source):
+    (old,) = histories()
+    source.append(["more"])
+    backup(source)
+    assert histories()[0] in restore("--history", old, status=Exit.REFUSED).stderr
+
+
 def histories():
     records = walinspect("ls", "--json", "archive").records
     return [record["history"] for record in records if record["type"] == "history"]

@@ -107,6 +107,18 @@ import Testing
     #expect(try await restorePoints == [first...commit(cluster)])
   }
 
+  @Test func quietNodeTakesSnapshotsForPruning() async throws {
+    let cluster = try cluster(nodes: 1) {
+      $0.archive?.retention = .seconds(4)
+      $0.options.snapshots = SnapshotPolicy()
+    }
+    for _ in 0..<20 {
+      try cluster.perform(Blobs.set(0, bytes: 8))
+      cluster.advance(by: .seconds(1))
+    }
+    #expect(try restorePoints.count == 1 && (4...8).contains(restorePoints[0].count))
+  }
+
   @Test(arguments: [true, false]) func fullStoreRecovers(hasRoomForBacklog: Bool) async throws {
     let cluster = try cluster(nodes: 1) { $0.archive?.retention = .seconds(8) }
     store.capacity = store.usedBytes

@@ -469,6 +469,8 @@ extension Node {
   }
   /// Whether the node has writes that failed for lack of space and is retrying them.
   package var isOutOfSpace: Bool { diskFull != nil }
+  /// Whether snapshots are automatic, and the last one has not failed.
+  package var takesSnapshots: Bool { schedule.policy.isAutomatic && !schedule.hasFailed }
   /// Whether a snapshot of the local state machine is in progress.
   package var isTakingSnapshot: Bool { snapshots.isTaking }
   /// Whether this node is a member of the cluster and has finished joining.

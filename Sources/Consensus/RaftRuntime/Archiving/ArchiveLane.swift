@@ -34,6 +34,8 @@ final class ArchiveLane: @unchecked Sendable {
     let problem: String?
     let isForked: Bool
     let hasExpiredObjects: Bool
+    /// The newest base, and the time of the entries that follow it.
+    let base: (index: LogIndex, replacedAt: LogTime)?
   }
 
   enum Failure: Error {
@@ -76,7 +78,7 @@ final class ArchiveLane: @unchecked Sendable {
     if case .failure(let error) = pruning { problem = problem ?? "cannot prune: \(error)" }
     return Report(
       points: writer.catalog.restorePoints, problem: problem, isForked: writer.fork != nil,
-      hasExpiredObjects: (try? pruning.get()) == true)
+      hasExpiredObjects: (try? pruning.get()) == true, base: writer.catalog.newestBase)
   }
 
   // MARK: Planning

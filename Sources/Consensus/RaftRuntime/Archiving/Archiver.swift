@@ -210,6 +210,13 @@ final class Archiver: @unchecked Sendable {
       // Notice soon when the operator has resolved a fork.
       let interval = report?.isForked == true ? Self.retryDelayMax : listingInterval
       if lists { listing = (round.term, host.now + min(interval, listingInterval)) }
+      // Pruning needs new bases, however little the log grows.
+      if lists, let retention = options.retention, let base = report?.base,
+        base.replacedAt <= log.time - retention / 4, member.node.snapshotIndex ?? 0 <= base.index,
+        member.node.takesSnapshots, shutdown == nil
+      {
+        member.snapshots.takeAutomaticSnapshot()
+      }
       var round = round
       round.steps = Deque(steps)
       advance(round, member)

@@ -2,6 +2,7 @@ import ArgumentParser
 import LogArchive
 import LogIO
 import LogInspection
+import LogRecovery
 import RESPKeyspace
 import RaftLog
 import RaftLogToolSupport
@@ -80,6 +81,7 @@ struct RestoreCommand: RaftlogCommand {
     if isServer { restore.finalCommand = SessionReset(time: wallClockNow()).encoded }
     if let toIndex { restore.index = toIndex }
     if let toTime { restore.index = try archive.index(at: toTime, in: catalog) }
+    restore.time = toTime
     let progress = ProgressLine("restoring")
     let group = try restore.run(dataDirectory: data.path, progress: progress.show(fraction:))
     progress.clear()
@@ -88,6 +90,11 @@ struct RestoreCommand: RaftlogCommand {
     try? archive.read(restore.index...restore.index, in: catalog) { entries in
       try StandardOutput.line("The last entry is from \(entries[0].time).")
       return false
+    }
+    if !catalog.history.isCluster,
+      let view = LogView(try StableScan(POSIXDirectory(path: data.path))), view.firstIndex > 1
+    {
+      try StandardOutput.line("The entries before \(view.firstIndex) had been trimmed.")
     }
     warnIfOwnedByRoot(data.path)
     if isServer {
