@@ -10,12 +10,17 @@ package enum SpaceUse: UInt8, Sendable, CaseIterable {
   case deletion
   /// It moves live records.
   case cleaning
+  /// It adds at most a consumer, in order to process records that are already pending.
+  case claim
+  /// It deletes all data. This remains possible if wrong estimates have used up the other reserves.
+  case reset
 
   func reservedBytes(step: Int) -> Int {
     switch self {
     case .growth, .records: 8 * step
     case .delivery: 6 * step
-    case .deletion: 4 * step
+    case .claim: 5 * step
+    case .deletion, .reset: 4 * step
     case .cleaning: step
     }
   }
@@ -52,6 +57,9 @@ public struct SpaceReport: Hashable, Sendable {
   /// The last entry whose effect on the state the report includes.
   package var applied: LogIndex = 0
 
+  /// The part of the space for elections that a reset may use.
+  private static let resetBytes = 256 << 10
+
   /// Creates the report of a member without limits.
   package init() {}
 
@@ -79,8 +87,11 @@ public struct SpaceReport: Hashable, Sendable {
     case .records where bytes > limit: return .tooLarge(limit: limit)
     case .growth, .records: if isFull || cost > promised { return .full }
     case .cleaning: needed -= cleanerBytes
-    case .delivery, .deletion:
+    case .delivery, .claim, .deletion, .reset:
       guard promised > 0 else {
+        if use == .reset, pendingBytes + cost <= unusedBytes + Self.resetBytes {
+          return .lastResort
+        }
         // A large deletion may be useless, so it must leave room for smaller ones.
         return use == .deletion && pendingBytes + 4 * cost <= unusedBytes ? .lastResort : .full
       }

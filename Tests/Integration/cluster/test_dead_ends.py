@@ -72,6 +72,41 @@ def test_records_do_not_grow_when_they_are_rewritten(cluster, tool):
     raftlog("scrub", "--at", node.client_address)
 
 
+def number():
+    return int.from_bytes(os.urandom(7), "little") + 1
+
+
+def test_records_with_generated_ids_do_not_grow_when_they_are_moved(cluster):
+    node = cluster.start("--log-max", 16 * MIB, size=1)[1]
+    ids = itertools.chain((f"{number()}-{number()}" for _ in range(4000)), itertools.repeat("*"))
+    fill(node, lambda: [("XADD", key, next(ids), "f", "v") for key in range(4000)])
+    live = live_bytes(node)
+    delete_nothing(node, 8 * MIB)
+    assert node.metric("raftlog_relocated_records_total") > 4000
+    cluster.wait_until(lambda: live_bytes(node) < live + 2 * MIB, "the end of the cleaning")
+
+
+def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_share(network):
+    network.create(1, volume_bytes=32 * MIB)
+    node = network.start(size=1)[1]
+    session = node.call("RAFT", "SESSION")
+    for group in range(2000):
+        node.call("XGROUP", "CREATE", "jobs", group, 0, "MKSTREAM")
+    fill(node, lambda: [("XADD", "jobs", "*", "v", os.urandom(500)) for _ in range(200)])
+    groups = itertools.count()
+    fill(node, lambda: [f"XREADGROUP GROUP {next(groups)} w COUNT 500 STREAMS jobs >".split()])
+    for command in [
+        "XGROUP SETID jobs 0 0",
+        "XRETENTION SET jobs MAXLEN 999999",
+        f"RAFT SESSION {session} 1 GETDEL key",
+    ]:
+        with pytest.raises(redis.ResponseError, match="MISCONF"):
+            node.call(*command.split())
+    node.call(*"XAUTOCLAIM jobs 0 w 0 0 COUNT 1 JUSTID".split())
+    assert node.call("DEL", "jobs") == 1
+    wait_for_space(node)
+
+
 def test_deleting_the_incompressible_records_frees_their_space(cluster):
     node = cluster.start("--log-max", 18 * MIB, size=1)[1]
     text = ("XADD", "text", "*", "v", bytes(500_000))

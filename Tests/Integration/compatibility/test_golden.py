@@ -165,5 +165,5 @@ def test_walinspect_decodes_commands_and_relocations(release, name):
     _, _, session, number, *arguments = release.after_snapshot["retry"]["command"]
     assert commands[-1]["arguments"] == [str(argument) for argument in arguments]
     assert (commands[-1]["session"], commands[-1]["requestNumber"]) == (session, number)
-    relocated = {r["key"]: r["ids"] for e in entries for r in e.get("relocations", [])}
-    assert relocated["old:jobs"] == ["3-1", "4-1", "5-1", "6-1", "8-1"]
+    relocated = {r["key"]: r["records"] for e in entries for r in e.get("relocations", [])}
+    assert len({record["fromIndex"] for record in relocated["old:jobs"]}) == 5

@@ -71,11 +71,18 @@ import Testing
         $0.nextSnapshotBytes = Int.random(in: 0...8 * Self.step, using: &random)
       }
       let bytes = Int.random(in: 1...2 * Self.step, using: &random)
-      for use in [SpaceUse.growth, .records, .delivery, .deletion]
+      for use in [SpaceUse.growth, .records, .delivery, .claim, .deletion, .reset]
       where budget.report.admission(of: use, bytes: bytes) == .wait {
         #expect(budget.needsSnapshot || budget.report.needsCleaning)
       }
     }
+  }
+
+  @Test func claimOutlastsDeliveriesAndResetOutlastsDeletions() {
+    #expect(budget(live: log(live: 58)).report.admission(of: .claim, bytes: 100) == .accept)
+    let report = budget(live: log(live: 63)).report
+    #expect(report.admission(of: .deletion, bytes: 100) == .full)
+    #expect(report.admission(of: .reset, bytes: 100) == .lastResort)
   }
 
   @Test func requestsInFlightCountUntilTheyAreReported() {

@@ -25,6 +25,8 @@ package struct GroupCommand: Hashable, Sendable {
   fileprivate let group: MemberName
   fileprivate let action: Action
 
+  package var isDeletion: Bool { if case .setID = action { false } else { !canGrow } }
+
   var canGrow: Bool {
     switch action {
     case .create, .createConsumer: true

@@ -9,25 +9,22 @@ package import LogFormat
 ///
 ///     offset  size  field
 ///          0     4  magic "\nKR:"
-///          4     1  version: 2
-///          5     8  the applied index at which the records were selected
-///         13     4  n: the number of records
-///         17  16 n  for each record, its ID minus that of the stream's previous record, if any
+///          4     1  version: 3
+///          5     4  n: the number of records
+///          9  16 n  for each record, the index of its entry and the offset of its body in that entry
 ///                   for each record, its key and its body
 ///
-/// A key or a body is a u32 length followed by the bytes. Both halves of an ID are subtracted
-/// separately, and wrap around. The records are in log order, and their IDs are kept apart, so that
-/// they compress about as well as they did before.
+/// A key or a body is a u32 length followed by the bytes. The records are in log order, and each
+/// position is stored as the wrapping difference from where the previous record suggests it. They
+/// therefore compress about as well as before, which they would not with their generated IDs.
 ///
-/// A record is moved only if it is still live and is stored at or before the index in the entry. A
-/// record that was stored later is either a newer copy, or another record with the same ID.
+/// A record is moved only if it is still stored at that position.
 package struct Relocation: Sendable {
   fileprivate typealias Item = (stream: Int, record: StreamRecord)
 
   fileprivate static let magic = Bytes("\nKR:")
-  fileprivate static let version: UInt8 = 2
+  fileprivate static let version: UInt8 = 3
 
-  fileprivate let appliedIndex: LogIndex
   fileprivate let keys: [[UInt8]]
   fileprivate var items: ArraySlice<Item>
 
@@ -71,12 +68,13 @@ package struct Relocation: Sendable {
     var writer = ByteWriter(capacity: bodies.reduce(64) { $0 + $1.count + 48 })
     writer.bytes(Self.magic.span)
     writer.u8(Self.version)
-    writer.u64(appliedIndex)
     writer.u32(UInt32(items.count))
-    var lastIDs: [Int: StreamID] = [:]
+    var last = RecordLocation(index: 0, offset: 0, size: 0)
     for (stream, record) in items {
-      let (id, last) = (record.id, lastIDs.updateValue(record.id, forKey: stream) ?? .min)
-      writer.streamID(StreamID(id.milliseconds &- last.milliseconds, id.sequence &- last.sequence))
+      let location = record.location
+      writer.u64(location.index &- last.index)
+      writer.u64(UInt64(location.offset &- last.nextOffset(in: location.index, key: keys[stream])))
+      last = location
     }
     for (item, body) in zip(items, bodies) {
       writer.byteString(keys[item.stream])
@@ -87,12 +85,18 @@ package struct Relocation: Sendable {
   }
 }
 
+extension RecordLocation {
+  /// Predicts the offset of the next record, up to a constant.
+  fileprivate func nextOffset(in next: LogIndex, key: [UInt8]) -> UInt32 {
+    (next == index ? offset &+ size : 0) &+ UInt32(key.count)
+  }
+}
+
 /// A relocation entry decoded from the log.
 package struct CommittedRelocation: Sendable {
-  /// The new location of a record, without the entry's index.
-  package typealias Move = (id: StreamID, offset: UInt32, size: UInt32)
+  /// The old location of a record, and its offset in this entry.
+  package typealias Move = (source: RecordLocation, offset: UInt32)
 
-  fileprivate let selectedIndex: LogIndex
   package private(set) var streams: [(key: [UInt8], moves: [Move])] = []
   fileprivate let payloadBytes: Int
 
@@ -106,9 +110,10 @@ package struct CommittedRelocation: Sendable {
     guard version == Relocation.version else {
       throw FormatError(.unsupported, "unsupported relocation version \(version)")
     }
-    (selectedIndex, payloadBytes) = (try reader.u64(), bytes.byteCount)
-    var differences: [StreamID] = []
-    for _ in 0..<(try reader.u32()) { differences.append(try reader.streamID()) }
+    payloadBytes = bytes.byteCount
+    var differences: [(index: UInt64, offset: UInt64)] = []
+    for _ in 0..<(try reader.u32()) { differences.append((try reader.u64(), try reader.u64())) }
+    var last = RecordLocation(index: 0, offset: 0, size: 0)
     var positions: [HashedKey: Int] = [:]
     for difference in differences {
       let (key, size) = (try reader.byteString(), try reader.u32())
@@ -117,20 +122,18 @@ package struct CommittedRelocation: Sendable {
         positions[HashedKey(key)] = i
         streams.append((key, []))
       }
-      let last = streams[i].moves.last?.id ?? .min
-      let id = StreamID(
-        last.milliseconds &+ difference.milliseconds, last.sequence &+ difference.sequence)
-      streams[i].moves.append((id, UInt32(reader.offset), size))
+      let index = last.index &+ difference.index
+      let offset =
+        last.nextOffset(in: index, key: key) &+ UInt32(truncatingIfNeeded: difference.offset)
+      guard (index, offset) > (last.index, last.offset) else {
+        throw FormatError(.inconsistent, "the relocated records are not in log order")
+      }
+      last = RecordLocation(index: index, offset: offset, size: size)
+      streams[i].moves.append((last, UInt32(reader.offset)))
       try reader.skip(Int(size))
     }
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "trailing bytes after the last record", at: reader.offset)
-    }
-    for i in streams.indices {
-      streams[i].moves.sort { $0.id < $1.id }
-      guard zip(streams[i].moves, streams[i].moves.dropFirst()).allSatisfy({ $0.id < $1.id }) else {
-        throw FormatError(.inconsistent, "a record is relocated twice")
-      }
     }
   }
 }
@@ -160,7 +163,7 @@ extension Keyspace {
       ($0.record.location.index, $0.record.location.offset)
         < ($1.record.location.index, $1.record.location.offset)
     }
-    return Relocation(appliedIndex: appliedIndex, keys: keys, items: items[...])
+    return Relocation(keys: keys, items: items[...])
   }
 
   /// Applies the relocation entry at `index`, and returns the number of records that it moved.
@@ -171,7 +174,7 @@ extension Keyspace {
     for (key, moves) in relocation.streams {
       guard case .stream? = storedItem(key)?.value else { continue }
       _ = try? modifyStream(key) { stream, usage in
-        moved += stream.relocate(moves, to: index, storedThrough: relocation.selectedIndex, &usage)
+        moved += stream.relocate(moves, to: index, &usage)
       }
     }
     logUsage.didApplyEntry(bytes: relocation.payloadBytes)

@@ -51,6 +51,8 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
   package private(set) var largeReplyBytes = 0
   /// The total size of the other replies.
   private(set) var smallReplyBytes = 0
+  /// The total size of the replies that have been stored, including those dropped since.
+  private(set) var addedReplyBytes = 0
 
   /// The maximum number of sessions. Exceeding it evicts the least recently used sessions.
   package static var countMax: Int { 16_384 }
@@ -108,6 +110,7 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
     } else {
       smallReplyBytes += bytes
     }
+    if session?.reply != nil { addedReplyBytes += bytes }
     sessions[id] = session
     // Dropping in bulk amortizes the cost of sorting.
     if largeReplyBytes > Self.largeReplyBytesMax {

@@ -53,6 +53,9 @@ extension Keyspace {
       * sessions.count
   }
 
+  /// See `SessionTable.addedReplyBytes`.
+  package var addedReplyBytes: Int { sessions.addedReplyBytes }
+
   /// Encodes the keyspace and passes each record to `emit`. `KeyspaceDecoder` decodes the records.
   package func encode<E: Error>(_ emit: (Bytes) throws(E) -> Void) throws(E) {
     let (recordBytes, stringPartBytes) = (64 << 10, 4 << 20)

@@ -97,28 +97,31 @@ struct RecordStream: Sendable {
     for chunk in records.chunks { usage.remove(chunk, key: key) }
   }
 
-  /// Points the records at their copies in the entry at `index`, and returns their number. Records
-  /// that are stored after `storedThrough` stay where they are.
+  /// Points the records at their copies in the entry at `index`, and returns their number.
   mutating func relocate(
-    _ moves: [CommittedRelocation.Move], to index: LogIndex, storedThrough: LogIndex,
-    _ usage: inout LogUsage
+    _ moves: [CommittedRelocation.Move], to index: LogIndex, _ usage: inout LogUsage
   ) -> Int {
-    var (rest, moved) = (moves[...], 0)
-    let key = key
+    let (key, end) = (key, moves.last?.source.index ?? 0)
+    var moved = 0
     func move(_ records: inout [StreamRecord]) {
       for i in records.indices {
-        while let move = rest.first, move.id <= records[i].id {
-          rest.removeFirst()
-          let old = records[i].location
-          guard move.id == records[i].id, old.index <= storedThrough else { continue }
-          records[i].location = RecordLocation(index: index, offset: move.offset, size: move.size)
-          usage.remove(old, key: key)
-          usage.add(records[i].location, key: key)
-          moved += 1
+        let old = records[i].location
+        let next = moves.lowerBound {
+          ($0.source.index, $0.source.offset) < (old.index, old.offset)
         }
+        guard next < moves.count, moves[next].source == old else { continue }
+        records[i].location = RecordLocation(
+          index: index, offset: moves[next].offset, size: old.size)
+        usage.remove(old, key: key)
+        usage.add(records[i].location, key: key)
+        moved += 1
       }
     }
-    while let next = rest.first, records.rewriteChunk(from: next.id, move) {}
+    // The oldest records move first, so few other chunks reach back this far.
+    for i in 0..<records.chunks.count where moved < moves.count && records.chunks[i].indexMin <= end
+    {
+      records.rewriteChunk(from: records.chunks[i].first.id, move)
+    }
     return moved
   }
 

@@ -83,10 +83,13 @@ struct RequestBatch {
         case .exec(_, let options): options.session != nil
         }
       let demand = demand(of: request)
-      let next = demand.spaceUse(isInSession: isInSession)
+      // A transaction or a session can skip its commands.
+      let isReset = demand.clears && !isInSession && transactionDemand == nil
+      let next = isReset ? .reset : demand.spaceUse(isInSession: isInSession)
       guard use == nil || use == next && stateBytes < Self.storedReplyBytesMax else { return false }
       use = next
-      stateBytes += demand.deliveryBytes + (demand.returnsValues ? Self.storedReplyBytesMax : 0)
+      stateBytes +=
+        demand.deliveryBytes + (isInSession && demand.returnsValues ? Self.storedReplyBytesMax : 0)
       return true
     }
     return (run.count, use ?? .deletion)

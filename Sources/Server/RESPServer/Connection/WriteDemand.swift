@@ -29,13 +29,18 @@ struct WriteDemand {
   /// Whether a command reads values, which a session would store in its reply.
   private(set) var returnsValues = false
   private(set) var hasRecords = false
-  /// Whether a command adds a session or an expiry time, which enlarges a snapshot.
+  /// Whether a command adds a session, an expiry time or a setting, which enlarges a snapshot.
   private var addsMetadata = false
+  /// The number of groups to which the commands can add a consumer.
+  private var groupCount = 0
+  private(set) var clears = false
 
   /// What the commands do to the disk. `isInSession` applies to a transaction as a whole.
   func spaceUse(isInSession: Bool) -> SpaceUse {
     if growth == .data { return .growth }
-    return growth > .nothing || addsMetadata || isInSession && returnsValues ? .delivery : .deletion
+    if addsMetadata || isInSession && returnsValues { return .delivery }
+    if growth == .consumers, groupCount <= 64, !isInSession { return .claim }
+    return growth > .nothing ? .delivery : .deletion
   }
 
   mutating func add(_ command: Command) {
@@ -51,22 +56,32 @@ struct WriteDemand {
     switch write {
     case .appendToStream: hasRecords = true
     case .session(.open), .expire, .getAndExpire: addsMetadata = true
+    case .clear: clears = true
+    // The value may have compressed better in the keyspace than it does as a stored reply.
+    case .getAndDelete: returnsValues = true
     case .session(.perform(let inner, _)): add(inner)
     case .readGroup(let read):
       growth = max(growth, read.addsPendingRecords ? .pendingRecords : .consumers)
       lookupCount += read.sources.count
+      groupCount += read.sources.count
       deliveryBytes += read.growthBytesMax
     case .autoClaim(let claim):
       hasScan = true
+      groupCount += 1
       lookupCount += 1
       growth = max(growth, .consumers)
       deliveryBytes += claim.growthBytesMax
     case .claim(let claim):
+      groupCount += 1
       growth = max(growth, claim.isForced ? .pendingRecords : .consumers)
       lookupCount += max(1, claim.ids.count)
     case .deleteRecords(_, let ids): lookupCount += ids.count
-    case .group, .acknowledge, .trimStream, .setStreamID, .setRetention: lookupCount += 1
-    default: break
+    case .setRetention: (lookupCount, addsMetadata) = (lookupCount + 1, true)
+    case .group(let command):
+      lookupCount += 1
+      if !command.isDeletion { addsMetadata = true }
+    case .acknowledge, .trimStream, .setStreamID: lookupCount += 1
+    case .set, .setIfAbsent, .setMany, .increment, .append, .delete, .deleteIfEqual, .persist: break
     }
   }
 }

@@ -63,6 +63,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
   {
     var output = Output(index: context.index, replies: [])
     let (estimate, bodyBytes) = (keyspace.snapshotBytesEstimate, keyspace.logUsage.addedBodyBytes)
+    let replyBytes = keyspace.addedReplyBytes
     if !blockedReaders.isEmpty { keyspace.changedStreams = StreamChanges() }
     if let transaction = try CommittedTransaction(decoding: payload.span) {
       output.replies = keyspace.apply(
@@ -79,7 +80,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     // Record bodies stay in the log. An overwrite can make a state of the same size less compressible.
     addedBytes += max(
       payload.count - max(keyspace.logUsage.addedBodyBytes - bodyBytes, 0),
-      keyspace.snapshotBytesEstimate - estimate)
+      keyspace.snapshotBytesEstimate - estimate, keyspace.addedReplyBytes - replyBytes)
     usage.publish(keyspace)
     // Wake readers now, because the next transaction may trim the new records.
     if let changes = keyspace.changedStreams.take() {

@@ -404,7 +404,8 @@ final class ClientOperation: @unchecked Sendable {
       admission.fullSince = admission.fullSince ?? now
       waits =
         !hasTimedOut
-        && (options.spaceUse == .deletion || now < admission.fullSince! + Self.spaceTimeout)
+        && ([.deletion, .reset].contains(options.spaceUse)
+          || now < admission.fullSince! + Self.spaceTimeout)
     }
     guard !waits else { return retryLater() }
     service.log.attemptRead { [self, batch] result in

@@ -51,7 +51,7 @@ enum DecodedPayload {
         relocation.streams.filter { !$0.moves.isEmpty }.map { key, moves in
           "relocates \(TextFormat.count(moves.count, "record", "records")) of "
             + "\(TextFormat.argument(key, bytesMax: argumentBytesMax)), "
-            + "\(moves[0].id) to \(moves[moves.count - 1].id)"
+            + "from entries \(moves[0].source.index) to \(moves[moves.count - 1].source.index)"
         })
     case .sessionReset: return indented(["ends all client sessions after a restore"])
     case .configuration(let configuration): return indented(configuration.lines)
@@ -66,7 +66,7 @@ enum DecodedPayload {
     case .relocation(let relocation):
       json.objects("relocations", relocation.streams) { json, stream in
         json.field("key", TextFormat.escaped(stream.key))
-        json.strings("ids", stream.moves.map(\.id.description))
+        json.objects("records", stream.moves) { $0.field("fromIndex", $1.source.index) }
       }
     case .sessionReset: json.field("endsSessions", true)
     case .configuration(let configuration): configuration.write(to: &json)

@@ -102,7 +102,9 @@ final class StreamModel {
     return later.count >= limits.length || later.reduce(own) { $0 + bytes(of: $1) } > limits.bytes
   }
 
-  func isRemoved(_ id: StreamID) -> Bool { records[id]?.removed != nil }
+  func isAnyRemoved(of numbers: Set<Int>) -> Bool {
+    records.values.contains { $0.removed != nil && numbers.contains($0.number) }
+  }
 
   /// Notes that a committed record no longer exists, which a request must justify.
   func observeRemoval(of id: StreamID) {

@@ -111,8 +111,14 @@ final class StreamWorkload: RedisServerWorkload, @unchecked Sendable {
     oracle.count(.relocation)
     for (key, moves) in relocation.streams {
       let stream = streams.first { Array($0.key.utf8) == key }!
-      oracle.note("relocation of \(stream.key): \(moves.map(\.id))")
-      if moves.contains(where: { stream.isRemoved($0.id) }) { oracle.count(.staleRelocation) }
+      // A body starts with the field "n" and the record's number.
+      let numbers = moves.map { move in
+        let start = Int(move.offset) + 9
+        let digits = payload[start..<start + Int(payload[start - 4])]
+        return Int(String(decoding: digits.array, as: UTF8.self))!
+      }
+      oracle.note("relocation of \(stream.key): \(numbers)")
+      if stream.isAnyRemoved(of: Set(numbers)) { oracle.count(.staleRelocation) }
     }
   }
 
