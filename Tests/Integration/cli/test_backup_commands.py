@@ -90,7 +90,7 @@ def test_history_is_not_chosen_by_the_id_of_its_ancestor(source):
     (old,) = histories()
     source.append(["more"])
     backup(source)
-    assert histories()[0] in restore("--history", old, status=Exit.REFUSED).stderr
+    assert histories()[0] in restore("--history", old, status=Exit.INCOMPATIBLE).stderr
 
 
 def histories():
@@ -155,7 +155,7 @@ def test_retention_deletes_only_what_the_newest_base_does_not_need(source):
     raftlog("trim", "--data", source, "--through", 4)
     assert "restore points: 0-9" in backup(source, "--retention", "1ms").stdout
     source.append(["later"])
-    assert "restore points: 4-10" in backup(source, "--retention", "1ms").stdout
+    assert "restore points: 9-10" in backup(source, "--retention", "1ms").stdout
     assert len(entry_objects()) == 3
     restore()
     assert Log("restored").read().stdout == source.read().stdout

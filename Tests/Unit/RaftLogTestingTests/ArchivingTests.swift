@@ -1,4 +1,5 @@
 import LogArchive
+import LogBuffers
 import LogFormat
 import Raft
 import RaftLog
@@ -171,7 +172,10 @@ import Testing
     }
     let catalog = try await Archive(store: store).catalog()
     let bases = catalog.objects.filter { $0.kind == .snapshot && $0.last.index > 0 }
-    for base in bases { try store.put(base.name, size: 0) { nil } }
+    for base in bases {
+      var chunk: Bytes? = [0]
+      try store.put(base.name, size: 1) { chunk.take() }
+    }
     let (archive, last) = (Archive(store: store), try await commit(cluster))
     var errors = ""
     for _ in 0..<60 {

@@ -15,7 +15,7 @@ import Testing
   @Test mutating func pausedFollowerDiscardsItsBounds() {
     follow(seconds: 100, at: .zero)
     clock.bounds = ClockBounds(lower: 100_000, upper: 100_000)
-    follow(seconds: 111, at: .seconds(1))
+    for queued: UInt64 in 101...111 { follow(seconds: queued, at: .seconds(1)) }
     #expect(clock.time(at: .seconds(1)).milliseconds == 111_000)
   }
 

@@ -54,8 +54,8 @@ package struct LogClock: Sendable {
   package mutating func follow(_ leader: ClockReading, at now: Duration) {
     let reported = Int64(leader.time.milliseconds) - now.totalMilliseconds
     let (step, isNew) = (Int64(LogTime.stepBackMin), leader.timeline != timeline)
-    // A clock that falls behind its own timeline has stood still, as in a paused virtual machine.
-    if isNew && reported + step < offset || (isNew || isOnTimeline) && reported - step > offset {
+    // A clock that is behind may have stood still, as in a paused virtual machine.
+    if isNew && reported + step < offset || reported - step > offset {
       (bounds, lastCorrection) = (ClockBounds(), now)
     }
     offset = isOnTimeline && leader.timeline == timeline ? max(offset, reported) : reported
