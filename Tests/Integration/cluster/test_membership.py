@@ -1,5 +1,7 @@
 """Nodes are replaced, or move to another address."""
 
+import time
+
 import pytest
 
 from harness.cluster import Node, Workload, client_addresses, free_port
@@ -71,3 +73,20 @@ def test_moved_nodes_find_each_other_after_restart(cluster, addresses):
     unmoved.start(peers=[unmoved])
     cluster.wait_until_ready()
     cluster.stop_and_verify()
+
+
+def test_clocks_count_at_addresses_that_are_only_advertised(cluster):
+    unmoved, *moved = cluster.start()
+    cluster.stop()
+    time.sleep(3)
+    for node in moved:
+        node.peer_port = free_port()
+        node.start("--election-timeout", "2s", peers=[node])
+    unmoved.start(peers=[unmoved])
+
+    def has_current_time():
+        start = time.time()
+        record = unmoved.try_call("XADD", "s", "*", "f", "v")
+        return record and int(record.split("-")[0]) / 1000 > start - 1
+
+    cluster.wait_until(has_current_time, "the time of the log has caught up")

@@ -270,25 +270,15 @@ extension PeerManager: PeerDelegate {
     if address.isProbe { return try validateProbeReply(hello) }
     try admit(hello)
     try addresses.validateIncarnation(of: hello.identity)
+    // A member's clock counts wherever its vote does, also at an address that it has advertised.
+    let isFirstReply =
+      (isMember(hello.identity) || addresses.isConfigured(address)) && readClocks(in: hello)
     // A false report could halt a healthy node or keep it from voting. Accept reports, and the
     // boots that they are based on, only from an address in the log or the options.
     if addresses.isConfigured(address) {
       registry.confirmBoot(of: hello)
       stateLimits.record(hello.stateBytesMax, of: address.id)
-      let isFirstReply = clocks.record(
-        hello.clock, of: address.id, since: hello.requestTime, at: host.now)
       if let member, member.node.incarnation(of: address.id) != nil {
-        // A peer with an older log may have missed the correction of a wrong time.
-        if hello.lastEntry >= member.node.lastPosition {
-          member.clock.catchUp(with: hello.logClock, at: host.now)
-        }
-        if address.id == member.node.status.leader,
-          hello.logClock.timeline == member.clock.reading(at: host.now).timeline
-        {
-          let roundTrip = host.now - .milliseconds(hello.requestTime)
-          member.clock.limit(to: hello.logClock.time + roundTrip, at: host.now)
-        }
-        updateClockBounds(of: member)
         if hello.isRecipientRolledBack
           || member.node.hasUnrecordedLoss(of: hello.acknowledgedIndex, in: hello.observedTerm)
         {
@@ -305,6 +295,25 @@ extension PeerManager: PeerDelegate {
       }
     }
     if hello.isRecipientRolledBack { throw .rolledBack }
+  }
+
+  /// Records the clocks in a handshake reply, and returns whether they were unknown.
+  private func readClocks(in hello: Hello) -> Bool {
+    let peer = hello.identity.id
+    let wasUnknown = clocks.record(hello.clock, of: peer, since: hello.requestTime, at: host.now)
+    guard let member, member.node.incarnation(of: peer) != nil else { return wasUnknown }
+    // A peer with an older log may have missed the correction of a wrong time.
+    if hello.lastEntry >= member.node.lastPosition {
+      member.clock.catchUp(with: hello.logClock, at: host.now)
+    }
+    if peer == member.node.status.leader,
+      hello.logClock.timeline == member.clock.reading(at: host.now).timeline
+    {
+      let roundTrip = host.now - .milliseconds(hello.requestTime)
+      member.clock.limit(to: hello.logClock.time + roundTrip, at: host.now)
+    }
+    updateClockBounds(of: member)
+    return wasUnknown
   }
 
   private func validateProbeReply(_ hello: Hello) throws(HandshakeError) {
