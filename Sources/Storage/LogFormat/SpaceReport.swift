@@ -85,6 +85,7 @@ public struct SpaceReport: Hashable, Sendable {
     var needed = cost
     switch use {
     case .records where bytes > limit: return .tooLarge(limit: limit)
+    case .growth where bytes > limit && cost > promised && !isFull: return .tooLarge(limit: limit)
     case .growth, .records: if isFull || cost > promised { return .full }
     case .cleaning: needed -= cleanerBytes
     case .delivery, .claim, .deletion, .reset:

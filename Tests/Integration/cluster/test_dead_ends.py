@@ -99,6 +99,7 @@ def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_shar
         "XGROUP SETID jobs 0 0",
         "XRETENTION SET jobs MAXLEN 999999",
         f"RAFT SESSION {session} 1 GETDEL key",
+        f"RAFT SESSION {session} 1 XGROUP DELCONSUMER jobs missing w",
     ]:
         with pytest.raises(redis.ResponseError, match="MISCONF"):
             node.call(*command.split())

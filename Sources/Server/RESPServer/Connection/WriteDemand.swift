@@ -26,7 +26,7 @@ struct WriteDemand {
   private(set) var deliveryBytes = 0
   /// The number of groups and records that the commands look up, even if they change nothing.
   private(set) var lookupCount = 0
-  /// Whether a command reads values, which a session would store in its reply.
+  /// Whether the reply, which a session would store, can be large.
   private(set) var returnsValues = false
   private(set) var hasRecords = false
   /// Whether a command adds a session, an expiry time or a setting, which enlarges a snapshot.
@@ -34,6 +34,7 @@ struct WriteDemand {
   /// The number of groups to which the commands can add a consumer.
   private var groupCount = 0
   private(set) var clears = false
+  private var writeCount = 0
 
   /// What the commands do to the disk. `isInSession` applies to a transaction as a whole.
   func spaceUse(isInSession: Bool) -> SpaceUse {
@@ -52,7 +53,8 @@ struct WriteDemand {
 
   mutating func add(_ write: WriteCommand) {
     if write.canGrow { growth = .data }
-    if write.repliesWithStoredValue { returnsValues = true }
+    writeCount += 1
+    if write.repliesWithStoredValue || writeCount > 16 { returnsValues = true }
     switch write {
     case .appendToStream: hasRecords = true
     case .session(.open), .expire, .getAndExpire: addsMetadata = true
@@ -79,6 +81,8 @@ struct WriteDemand {
     case .setRetention: (lookupCount, addsMetadata) = (lookupCount + 1, true)
     case .group(let command):
       lookupCount += 1
+      // An error repeats the names.
+      returnsValues = true
       if !command.isDeletion { addsMetadata = true }
     case .acknowledge, .trimStream, .setStreamID: lookupCount += 1
     case .set, .setIfAbsent, .setMany, .increment, .append, .delete, .deleteIfEqual, .persist: break
