@@ -114,12 +114,11 @@ package final class BackupJob {
       writer = try ArchiveWriter(archive, group: source.group, isCluster: source.isCluster)
     }
     let (last, time) = (source.last.index, source.time)
-    if let committed, committed <= last, let epoch, source.epochs.epoch(at: committed)?.id != epoch
-    {
+    if let committed, committed <= last, let epoch, source.epochs.epoch(at: last)?.id != epoch {
       throw ArchiveError(
         .foreign,
-        "entry \(committed) of \(directory.path) is not the cluster's, so the directory is a copy; "
-          + "back up the directory of a running member")
+        "entry \(last) of \(directory.path) is not from the cluster's leader; unless that has just "
+          + "changed, the directory is a copy. Back up the directory of a running member")
     }
     try writer.follow(source.epochs, through: last, entry: source.entry)
     if !abandoned.isEmpty {
@@ -144,7 +143,10 @@ package final class BackupJob {
         "the archived log was trimmed through \(base.previous.index), but \(directory.path) starts "
           + "at \(source.firstIndex), so it was copied or rolled back; use a new location")
     }
-    let limit = retention.map { time - max($0, .zero) }
+    // A log that has trimmed all entries has no time, but the archive may know an earlier one.
+    let archived = writer.catalog.objects.last { $0.kind == .entries && $0.last.index <= last }
+    let latest = time > .epoch ? time : archived?.times.lowerBound ?? time
+    let limit = retention.map { latest - max($0, .zero) }
     let first = source.isCluster ? LogIndex.max : source.firstIndex
     var damage: String?
     do {
@@ -167,7 +169,6 @@ package final class BackupJob {
         "the backup of \(directory.path) through index \(last) (\(time)) is incomplete: "
           + problems.joined(separator: ". Also, ") + ". Newest restore point: \(point)")
     }
-    try writer.deleteStarts(after: source.firstIndex)
     if let limit { try writer.prune(before: limit, keeping: first) }
     if let fork = writer.fork {
       throw ArchiveError(.forked, "backed up through index \(last) (\(time)), but \(fork)")
@@ -221,6 +222,7 @@ package final class BackupJob {
       ?? writer.start(
         after: source.boundary, at: max(source.time, LogTime(milliseconds: wallClockNow())))
     let last = source.last.index
+    if !source.isCluster { writer.trimmedIndex = source.boundary.index }
     try writer.putLinks()
     while true {
       let plan = writer.plan(from: source.firstIndex, base: base, fillsGaps: true) { _ in true }

@@ -15,7 +15,7 @@ extension Archive {
     for object in catalog.objects {
       if object.isBase {
         // The base of a new log has no time.
-        guard object.times.upperBound > .epoch,
+        guard object.kind == .snapshot, object.times.upperBound > .epoch,
           object.times.upperBound <= time
         else { continue }
         record(object.last.index...object.last.index, isLater: false)

@@ -19,6 +19,8 @@ public struct ArchiveCatalog: Sendable {
   private(set) var lineage = ArchiveListing.Lineage()
   /// The usable bases, ordered by rank.
   private(set) var bases: [ArchiveObject] = []
+  /// The highest boundary of a start in `bases`.
+  private var trimmedIndex: LogIndex = 0
   /// The indices of the usable entries.
   private var entries = RangeSet<LogIndex>()
   private(set) var damaged: Set<ArchiveObject> = []
@@ -55,7 +57,7 @@ public struct ArchiveCatalog: Sendable {
   /// Makes this the catalog of the history that ends with `epoch`.
   mutating func select(_ epoch: UInt64) {
     (history.epoch, lineage) = (epoch, listing.lineage(of: epoch))
-    (bases, entries, lastIndex) = ([], RangeSet(), 0)
+    (bases, trimmedIndex, entries, lastIndex) = ([], 0, RangeSet(), 0)
     for object in listing.objects { add(object) }
   }
 
@@ -67,6 +69,15 @@ public struct ArchiveCatalog: Sendable {
     guard !object.isMark, lineage.uses(object) else { return }
     let indices = indices(of: object)
     lastIndex = max(lastIndex, indices.upperBound - 1)
+    // A log cannot undo a trim. If it has grown without one, that was the trim of a copy.
+    if object.kind == .entries, object.parent < trimmedIndex {
+      bases.removeAll {
+        $0.kind == .start && $0.previous.index > object.parent
+          && $0.last.index < indices.upperBound - 1
+      }
+      trimmedIndex = bases.last { $0.kind == .start }?.previous.index ?? 0
+    }
+    if object.kind == .start { trimmedIndex = max(trimmedIndex, object.previous.index) }
     guard !damaged.contains(object), object.size > 0 || object.kind == .start else { return }
     if object.isBase {
       bases.insert(object, at: bases.partitioningIndex { $0.rank > object.rank })
@@ -181,8 +192,8 @@ public struct ArchiveCatalog: Sendable {
 extension ArchiveCatalog: CustomStringConvertible {
   /// The history with its last index, and the latest time in its last object.
   public var description: String {
-    let time =
-      objects.last { indices(of: $0) == $0.indices }.map { ", \($0.times.upperBound)" } ?? ""
+    let last = objects.last { $0.kind != .start && $0.last.index == lastIndex }
+    let time = last.map { ", \($0.times.upperBound)" } ?? ""
     return "\(history) (through index \(lastIndex)\(time))"
   }
 }

@@ -32,7 +32,8 @@ public struct ArchiveObject: Hashable, Sendable {
   public internal(set) var times = LogTime.epoch...LogTime.epoch
   /// The size in bytes.
   public internal(set) var size = 0
-  /// The epoch that an object of the kind `epoch` continues.
+  /// The epoch that an object of the kind `epoch` continues. For the entries of a standalone log, the
+  /// last index that it had trimmed when they were copied.
   var parent: UInt64 = 0
 
   /// The entries that the object contains, or that a base retains.

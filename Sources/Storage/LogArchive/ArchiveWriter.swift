@@ -31,6 +31,8 @@ package struct ArchiveWriter {
   /// The error to report while the archive has another history, or has abandoned this one.
   package private(set) var fork: ArchiveError?
   package private(set) var added = ArchiveChange(), deleted = ArchiveChange()
+  /// The last entry that a standalone log has trimmed.
+  package var trimmedIndex: LogIndex = 0
   private var epochs: [Epoch] = []
   private var lastIndex: LogIndex = 0
   private var unsentLinks: [ArchiveObject] = []
@@ -84,7 +86,7 @@ package struct ArchiveWriter {
     }
     // An epoch without entries matters only if it shows that archived entries were truncated.
     if let empty = history.epochs.last, empty.firstIndex == lastIndex + 1,
-      catalog.listing.liveTips.contains(where: { $0.lastIndex > lastIndex })
+      isTruncation(after: known.last!.id)
     {
       known.append((empty.id, empty.firstIndex))
     }
@@ -104,6 +106,14 @@ package struct ArchiveWriter {
       link(child, to: tip.epoch, through: tip.lastIndex)
     }
     selectHistory(of: newest)
+  }
+
+  /// Returns whether the archive has entries after the log. Abandoned ones count only if the log
+  /// belongs to no other history.
+  private func isTruncation(after epoch: UInt64) -> Bool {
+    let (listing, live) = (catalog.listing, catalog.listing.liveTips)
+    let isKnown = live.contains { listing.lineage(of: $0.epoch).contains(lastIndex, of: epoch) }
+    return (isKnown ? live : listing.tips).contains { $0.lastIndex > lastIndex }
   }
 
   private mutating func link(_ child: Epoch, to parent: UInt64, through index: LogIndex) {
@@ -214,6 +224,14 @@ package struct ArchiveWriter {
       addsBase: added != nil, isComplete: archived != nil || added != nil)
   }
 
+  /// Returns the entries between restore points that a log from `firstIndex` can still supply.
+  package func fillableGaps(from firstIndex: LogIndex) -> [Range<LogIndex>] {
+    let points = catalog.restorePoints
+    guard let first = points.first, let last = points.last else { return [] }
+    return catalog.missingEntries(in: first.lowerBound + 1..<last.upperBound + 1)
+      .filter { $0.lowerBound >= firstIndex && $0.upperBound <= lastIndex + 1 }
+  }
+
   // MARK: Uploads
 
   /// Stores the links that `follow` found to be missing.
@@ -255,7 +273,7 @@ package struct ArchiveWriter {
       checksum: batches.reduce(0) { CRC32C.extend($0, with: $1.span) },
       previous: LogPosition(index: entries[0].index - 1),
       last: LogPosition(term: last.term, index: last.index), times: times.min()!...times.max()!,
-      size: batches.reduce(0) { $0 + $1.count })
+      size: batches.reduce(0) { $0 + $1.count }, parent: trimmedIndex)
     var chunks = batches.makeIterator()
     try put(object) { chunks.next() }
   }
@@ -355,17 +373,6 @@ package struct ArchiveWriter {
     }
     if !damaged.isEmpty { catalog.markDamaged(damaged) }
     return damaged.isEmpty
-  }
-
-  /// Deletes the starts with trims that only a copy of the log has made, so that a restore cannot
-  /// fall back to them. The entries from `firstIndex` must be restorable without them.
-  package mutating func deleteStarts(after firstIndex: LogIndex) throws(ArchiveError) {
-    for base in catalog.bases
-    where base.kind == .start && base.previous.index >= firstIndex && base.last.index <= lastIndex {
-      try archive.request { try archive.store.delete(base.name) }
-      catalog.listing.objects.removeAll { $0 == base }
-      catalog.select(catalog.history.epoch)
-    }
   }
 
   /// Deletes objects that no restore point at or after `time` needs, and no other history.

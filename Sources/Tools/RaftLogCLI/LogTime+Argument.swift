@@ -27,7 +27,7 @@ extension LogTime {
     let rest = text.dropFirst(19)
     let zone = rest.first == "." ? rest.dropFirst().drop(while: \.isNumber) : rest
     let shape = zone.map { $0.isNumber ? "0" : $0 == "-" ? "+" : $0 }
-    return ["Z", "+00", "+0000", "+00:00"].contains(String(shape))
+    return ["Z", "+00", "+0000", "+00:00"].contains(String(shape)) && Int(zone.suffix(2)) ?? 0 < 60
       && (try? style.parse(String(fields))).map(style.format) == String(fields)
   }
 }

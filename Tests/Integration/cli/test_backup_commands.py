@@ -70,14 +70,39 @@ def test_backup_fails_if_a_copy_has_continued_the_archive(source):
     assert result.status != Exit.OK and "copied" in result.stderr
 
 
-def test_restore_does_not_fall_back_to_the_trim_of_a_copy(source):
+@pytest.mark.parametrize("order", [("copy", "source"), ("source", "copy")])
+def test_restore_does_not_fall_back_to_the_trim_of_a_copy(source, order):
     shutil.copytree(source.path, "copy")
     raftlog("trim", "--data", "copy", "--through", 7)
-    backup(Log("copy"))
     source.append(["more"])
-    backup(source)
+    for directory in order:
+        backup(directory, status=None)
     entry_objects()[0].write_bytes(b"corrupt")
-    restore(status=Exit.CORRUPT)
+    restore("--history", histories()[-1], status=Exit.CORRUPT)
+
+
+def test_backup_of_a_copy_keeps_the_base_of_the_original(source):
+    shutil.rmtree("archive")
+    raftlog("trim", "--data", source, "--through", 2)
+    shutil.copytree(source.path, "copy")
+    raftlog("trim", "--data", source, "--through", 7)
+    for _ in range(3):
+        backup(source)
+        source.append(["more"])
+    Log("copy").append(["other"])
+    backup("copy", status=Exit.INCOMPATIBLE)
+    assert "through index 11" in restore("--history", histories()[-1]).stdout
+
+
+def test_truncation_of_an_abandoned_history_is_a_new_fork(source):
+    shutil.copytree(source.path, "copy")
+    source.append(LINES)
+    backup(source)
+    Log("copy").append(["other"])
+    backup("copy", "--abandon", *histories())
+    raftlog("truncate", "--data", source, "--after", 12)
+    backup(source, status=Exit.INCOMPATIBLE)
+    restore(status=Exit.INCOMPATIBLE)
 
 
 def test_points_before_a_trim_need_the_trimmed_entries(source):

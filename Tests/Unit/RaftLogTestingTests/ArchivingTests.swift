@@ -120,16 +120,18 @@ import Testing
     #expect(try restorePoints.count == 1 && (4...8).contains(restorePoints[0].count))
   }
 
-  @Test(arguments: [true, false]) func fullStoreRecovers(hasRoomForBacklog: Bool) async throws {
+  @Test(arguments: [true, false]) func fullStoreRecovers(grows: Bool) async throws {
     let cluster = try cluster(nodes: 1) { $0.archive?.retention = .seconds(8) }
     store.capacity = store.usedBytes
     try await writeAndSnapshot(cluster, rounds: 10)
-    try cluster.perform(Blobs.delete(0))
-    store.capacity += hasRoomForBacklog ? 1 << 20 : 50_000
-    cluster.advance(by: .seconds(1))
+    // This leaves room for a base, but not for the backlog.
+    store.capacity += 50_000
+    cluster.advance(by: .seconds(2))
+    #expect(try await archiveStatus(cluster).error != nil)
+    if grows { store.capacity = .max }
+    cluster.advance(by: .seconds(grows ? 1 : 9))
     let (last, status) = (try await commit(cluster), try await archiveStatus(cluster))
-    #expect(try restorePoints.last == (hasRoomForBacklog ? 0 : last - 1)...last)
-    #expect(status.error == nil)
+    #expect(try restorePoints == [(grows ? 0 : last)...last] && status.error == nil)
   }
 
   @Test(arguments: ["/", "/snapshot-"]) func emptiedStoreIsReportedAndFilledAgain(part: String)

@@ -128,6 +128,7 @@ import Testing
       last += LogIndex(times.count)
       guard number != skipping else { continue }
       try writer.follow(epochs, through: last) { _ in nil }
+      writer.trimmedIndex = boundary.index
       try writer.append(entries)
       try writer.flush()
       try writer.put(writer.start(after: boundary, at: entries.last!.time), from: nil)

@@ -32,6 +32,8 @@ final class ArchiveLane: @unchecked Sendable {
     let points: [ClosedRange<LogIndex>]
     /// A condition that needs an operator, but does not stop the uploads.
     let problem: String?
+    /// The first entry of a gap that the log can still fill.
+    let firstInGap: LogIndex?
     let isForked: Bool
     let hasExpiredObjects: Bool
     /// The newest base, and the time of the entries that follow it.
@@ -63,6 +65,7 @@ final class ArchiveLane: @unchecked Sendable {
   private let batchCache = BatchIndexCache(bytesMax: 0)
   /// The latest listing with this node's later changes. It is `nil` until a listing succeeds.
   private var writer: ArchiveWriter!
+  private var firstIndex: LogIndex = 1
   private var pruning = Result<Bool, any Error>.success(false)
 
   init(
@@ -77,7 +80,9 @@ final class ArchiveLane: @unchecked Sendable {
     var problem = writer.fork?.message ?? writer.corruption.map { "\($0); delete that file" }
     if case .failure(let error) = pruning { problem = problem ?? "cannot prune: \(error)" }
     return Report(
-      points: writer.catalog.restorePoints, problem: problem, isForked: writer.fork != nil,
+      points: writer.catalog.restorePoints, problem: problem,
+      firstInGap: writer.fillableGaps(from: firstIndex).first?.lowerBound,
+      isForked: writer.fork != nil,
       hasExpiredObjects: (try? pruning.get()) == true, base: writer.catalog.newestBase)
   }
 
@@ -85,6 +90,7 @@ final class ArchiveLane: @unchecked Sendable {
 
   /// Finds the log's history, in a new listing if `lists` is set.
   func begin(_ log: Source, lists: Bool) throws {
+    firstIndex = log.firstIndex
     if lists {
       (writer, pruning) = (nil, .success(false))
       writer = try ArchiveWriter(Archive(store: store), group: group, isCluster: true)
@@ -128,7 +134,7 @@ final class ArchiveLane: @unchecked Sendable {
       throw Failure.unusableSnapshot("the node has compacted entries that its snapshot needs")
     }
     guard plan.addsBase, let retained = base?.indices else {
-      return plan.entries.map(Step.entries)
+      return (plan.entries + writer.fillableGaps(from: firstIndex)).map(Step.entries)
     }
     func entries(in range: Range<LogIndex>) -> [Step] {
       plan.entries.filter { $0.overlaps(range) }.map { .entries($0.clamped(to: range)) }
@@ -136,8 +142,8 @@ final class ArchiveLane: @unchecked Sendable {
     let end = retained.upperBound
     // Only a newer base lets a full store be pruned, so the backlog must not take its space.
     if needsPruning {
-      return entries(in: retained) + [.base(log.snapshot)] + entries(in: 0..<retained.lowerBound)
-        + entries(in: end..<LogIndex.max)
+      return entries(in: retained) + [.base(log.snapshot)] + entries(in: end..<LogIndex.max)
+        + entries(in: 0..<retained.lowerBound)
     }
     // A base that the entries can do without comes last, so that its failure does not stop them.
     let isOptional = writer.plan(from: log.firstIndex, base: nil, fillsGaps: false) { _ in false }

@@ -41,8 +41,6 @@ final class Archiver: @unchecked Sendable {
   /// The store's step count, and the last time at which it changed or the lane was idle.
   private var progress = (steps: 0, time: Duration.zero)
   private var hasRoundFailed = false, wasStoreFull = false
-  /// The first entry that the current round has yet to upload.
-  private var firstPending = LogIndex.max
   /// Whether this node has been the leader since its shutdown began.
   var hasResigned = false
   /// The entry that a stopping node tries to archive, and when it gives up.
@@ -145,7 +143,7 @@ final class Archiver: @unchecked Sendable {
       // Only the epoch of its own term tells a leader from a copy of it.
       let isFull = member.node.appendedBytes - (latest?.appendedBytes ?? 0) >= Archive.objectBytes
       let isBehind =
-        status.lagEntries > 0
+        status.lagEntries > 0 || report?.firstInGap != nil
         || status.error != nil && member.node.appendedBytes != latest?.appendedBytes
       let hasWork = isBehind && (isFull || hasWaited(member))
       guard mustList || hasWork || report?.hasExpiredObjects == true else { return }
@@ -232,13 +230,9 @@ final class Archiver: @unchecked Sendable {
       caughtUpTime = max(caughtUpTime, round.start)
     }
     guard isLeading(round, member) || shutdown != nil else {
-      (isBusy, firstPending) = (false, .max)
+      isBusy = false
       return
     }
-    firstPending = round.steps.reduce(.max) {
-      if case .entries(let range) = $1 { min($0, range.lowerBound) } else { $0 }
-    }
-    updateHold(member)
     var rest = round
     switch rest.steps.popFirst() {
     case .entries(let range): upload(range, before: rest, member)
@@ -265,7 +259,9 @@ final class Archiver: @unchecked Sendable {
     run { [lane] in
       try lane.uploadBase(name)
     } then: { [self, old = status.restorePoints?.upperBound] _, member in
-      if let old, let new = status.restorePoints?.lowerBound, min(new, firstPending) > old + 1 {
+      if let old, let new = status.restorePoints?.lowerBound, new > old + 1,
+        report?.firstInGap == nil
+      {
         reporter.gap(old + 1...new - 1)
       }
       advance(rest, member)
@@ -276,13 +272,10 @@ final class Archiver: @unchecked Sendable {
   private func adopt(_ report: ArchiveLane.Report, _ member: OpenMember) {
     self.report = report
     (status.restorePoints, status.gapCount) = (report.points.last, max(0, report.points.count - 1))
-    updateHold(member)
-  }
-
-  private func updateHold(_ member: OpenMember) {
     // The points after this node's entries may turn out to be the other side of a fork.
     let archived = min(status.restorePoints?.upperBound ?? 0, member.node.applied)
-    let first = min(archived + 1, firstPending)
+    let firstInGap = member.node.roleKind == .leader ? report.firstInGap : nil
+    let first = min(archived + 1, firstInGap ?? .max)
     if exchange(&member.archiveHold.firstIndex, with: first) < first { context.step(.unpinned) }
   }
 
@@ -304,7 +297,7 @@ final class Archiver: @unchecked Sendable {
   }
 
   private func fail(_ error: any Error, _ member: OpenMember) {
-    (isBusy, firstPending) = (false, .max)
+    isBusy = false
     var reason = "\(error)"
     switch error as? ArchiveLane.Failure {
     case nil: wasStoreFull = (error as? ArchiveError)?.isOutOfSpace == true
