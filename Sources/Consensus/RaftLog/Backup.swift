@@ -219,8 +219,7 @@ package final class BackupJob {
   private func copy(_ source: BackupSource) throws -> String? {
     let base =
       source.snapshot.map { writer.base($0, boundary: source.boundary) }
-      ?? writer.start(
-        after: source.boundary, at: max(source.time, LogTime(milliseconds: wallClockNow())))
+      ?? writer.start(after: source.boundary)
     let last = source.last.index
     if !source.isCluster { writer.trimmedIndex = source.boundary.index }
     try writer.putLinks()
@@ -251,7 +250,8 @@ package final class BackupJob {
         let missing = writer.catalog.missingEntries(in: base.indices.lowerBound..<last + 1).first
         let cause = damage.map { "; \($0.message)" } ?? ", which the newest valid snapshot needs"
         return "it lacks \(missing.map { RangeFormat.entries(ClosedRange($0)) } ?? "entries")"
-          + "\(cause); back up another member, or repair this one and take a snapshot"
+          + "\(cause); back up another member, or scrub this one, delete any unreadable stream "
+          + "records and take a snapshot"
       }
       if try writer.verify(used, through: last) { return nil }
     }

@@ -88,10 +88,11 @@ public struct Restore: Sendable {
     throws(ArchiveError) -> ArchiveObject
   {
     if let base = catalog.base(for: index) {
-      guard let time, base.kind == .start, base.last.index == index, base.times.upperBound > time
+      guard let time, base.kind == .start, base.last.index == index
       else { return base }
       let reason =
-        "the entries through \(base.previous.index) are missing or corrupt, and may have been trimmed only later"
+        "the entries through \(base.previous.index) are missing or corrupt, and may have been "
+        + "trimmed only later"
       throw catalog.failure(.notRestorable, "cannot restore to \(time): \(reason)", near: index)
     }
     let (code, reason) = cause.map { ($0.code, $0.message) } ?? catalog.obstacle(to: index)

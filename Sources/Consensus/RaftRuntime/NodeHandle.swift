@@ -59,7 +59,10 @@ package final class NodeHandle: Sendable {
   /// depend on that. The result is nil if there is nothing to do. Call this on the event loop.
   package func cleaningGoal(slackBytes: Int) -> (bytes: Int, isNeeded: Bool)? {
     guard let member = loop.stage.member else { return nil }
-    if member.node.needsCleaning { return (4 * member.node.budget.report.stepBytes, true) }
+    // A snapshot that retains a lost entry can be neither backed up nor sent to a new member.
+    if member.node.needsCleaning || member.node.lostEntry?.isRetained == true {
+      return (4 * member.node.budget.report.stepBytes, true)
+    }
     return member.node.budget.recordBytesWorthMoving(slackBytes: slackBytes).map { ($0, false) }
   }
 

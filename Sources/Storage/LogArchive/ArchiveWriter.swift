@@ -180,14 +180,14 @@ package struct ArchiveWriter {
       size: snapshot.fileBytes)
   }
 
-  /// Describes the base of a log without a snapshot, which was trimmed by `time`.
-  package func start(after boundary: LogPosition = LogPosition(), at time: LogTime = .epoch)
+  /// Describes the base of a log without a snapshot.
+  package func start(after boundary: LogPosition = LogPosition())
     -> ArchiveObject
   {
-    let (last, time) = boundary.index == 0 ? (0, .epoch) : (lastIndex, time)
+    let last = boundary.index == 0 ? 0 : lastIndex
     return ArchiveObject(
       history: label(at: last), kind: .start, previous: boundary,
-      last: LogPosition(term: boundary.term, index: last), times: time...time)
+      last: LogPosition(term: boundary.term, index: last))
   }
 
   /// Plans the uploads from a log that starts at `firstIndex`.
@@ -407,7 +407,7 @@ package struct ArchiveWriter {
       }
       for position in expired {
         let object = catalog.listing.objects[position]
-        if attempted.count >= countMax, !object.isBase { return true }
+        if attempted.count >= countMax, object.kind == .entries { return true }
         // A request that fails may still have deleted the object.
         attempted.append(position)
         try archive.request { try archive.store.delete(object.name) }
@@ -430,15 +430,18 @@ package struct ArchiveWriter {
     let unneeded = catalog.bases.filter { $0.rank >= base.rank }.map(\.previous.index).min()!
     func positions(where isExpired: (ArchiveObject) -> Bool) -> [Int] {
       objects.indices.filter {
-        isExpired(objects[$0]) && !objects[$0].hasData(after: time)
+        isExpired(objects[$0]) && objects[$0].times.upperBound <= time
           && !protected.uses(objects[$0])
       }
     }
     // A link must outlive the objects that it connects.
     let oldest = objects.lazy.filter { !$0.isMark }.map(\.previous.index).min()!
+    // The marks at one index can depend on each other, so they go together.
+    let marks = positions { $0.isMark && $0.last.index < oldest }
+    let firstKept = marks.suffix(Self.oldLinksMax).first.map { objects[$0].last.index } ?? 0
     return positions { $0.isBase && $0.rank < base.rank }
       + positions { $0.kind == .entries && $0.last.index <= unneeded }
-      + positions { $0.isMark && $0.last.index < oldest }.dropLast(Self.oldLinksMax)
+      + marks.prefix { objects[$0].last.index < firstKept }
   }
 }
 

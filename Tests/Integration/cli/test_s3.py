@@ -118,8 +118,9 @@ def test_backup_restore_and_pruning(minio, source):
     backup(source)
     raftlog("trim", "--data", source, "--through", 9)
     backup(source)
+    source.append(["after the trim"])
     source.append(["last"])
-    assert "restore points: 9-11" in backup(source, "--retention", "1ms").stdout
+    assert "restore points: 10-12" in backup(source, "--retention", "1ms").stdout
     assert [key.split("/")[1] for key in minio.objects() if key in before] == ["archive2"] * 2
     assert "verdict: clean" in walinspect("verify", URL).stdout
     assert "entry 10:" in walinspect("dump", URL).stdout

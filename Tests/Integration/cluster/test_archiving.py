@@ -48,6 +48,28 @@ def test_archive_catches_up_after_an_outage_and_a_failover(cluster, store):
     cluster.stop()
 
 
+def test_sole_voter_is_archived_again_after_an_obsolete_entry_is_corrupted(cluster):
+    node = cluster.start(size=1)[1]
+    raftlog("backup", "--data", node.log, "--to", "archive")
+    for _ in range(5):
+        node.call("XADD", "stream", "*", "f", "v")
+    for value in "OBSOLETE", "new":
+        node.call("SET", "key", value)
+    node.call("RAFT", "SNAPSHOT")
+    node.stop()
+    for segment in node.log.segments():
+        segment.write_bytes(segment.read_bytes().replace(b"OBSOLETE", b"obsolete"))
+    node.start("--archive=archive", "--archive-every=100ms")
+    assert wait_until_archived(cluster)["archive_gaps"] == 1
+    node.stop()
+    raftlog("backup", "--data", node.log, "--to", "new")
+    node.log.path.rename("old")
+    raftlog("restore", "--from", "new", "--data", node.log, "--address", node.peer_address)
+    node.start()
+    cluster.wait_until_ready()
+    assert len(node.call("XRANGE", "stream", "-", "+")) == 5
+
+
 @pytest.mark.root
 @pytest.mark.linux
 @pytest.mark.skipif(not os.path.exists("/dev/fuse"), reason="needs FUSE")

@@ -89,7 +89,7 @@ def test_memory_to_list_and_prune_200_000_objects(log, scratch):
     for milliseconds in range(200_000):
         (archive / with_time(name, milliseconds)).write_bytes(contents)
     run("raftlog", "trim", "--data", log, "--through", 1)
-    for command in ["walinspect", "ls", archive], backup, [*backup, "--retention=1ms"]:
+    for command in ["walinspect", "ls", archive], backup, backup, [*backup, "--retention=1ms"]:
         log.append(["more"])
         seconds, peak = measure(log.path, *command)
         print(f"{command[1]}: {seconds} s and {peak // 10**6} MB")

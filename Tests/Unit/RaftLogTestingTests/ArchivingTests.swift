@@ -108,6 +108,17 @@ import Testing
     #expect(try await restorePoints == [first...commit(cluster)])
   }
 
+  @Test func leaderThatHasLostItsQuorumUploadsWhenItStops() async throws {
+    let cluster = try cluster { $0.archive?.interval = .seconds(60) }
+    try cluster.perform(Blobs.set(0))
+    let (leader, last) = (try cluster.leader(), try await commit(cluster))
+    for node in cluster.nodes.filter({ $0 != leader }) + [leader] {
+      cluster[node].stop()
+      cluster.advance(by: .seconds(4))
+    }
+    #expect(try restorePoints == [0...last])
+  }
+
   @Test func quietNodeTakesSnapshotsForPruning() async throws {
     let cluster = try cluster(nodes: 1) {
       $0.archive?.retention = .seconds(4)

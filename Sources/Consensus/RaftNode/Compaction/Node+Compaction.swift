@@ -1,4 +1,4 @@
-import LogFormat
+package import LogFormat
 import LogStorage
 import Raft
 
@@ -72,6 +72,13 @@ extension Node {
 
   private func canHold(from index: LogIndex) -> Bool {
     space.fits(logBytes: engine.bytes(after: index - 1))
+  }
+
+  /// The last corrupt entry of a node without peers, and whether the state machine retains it.
+  package var lostEntry: (index: LogIndex, isRetained: Bool)? {
+    let index = repairer.lastCorruptIndex
+    return index >= firstIndex && index <= applied && isSoleMember
+      ? (index, index > releasedIndex) : nil
   }
 
   var hasRetainedEntries: Bool { retention.hasEntries(in: core) }

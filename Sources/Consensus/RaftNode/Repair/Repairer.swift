@@ -71,7 +71,12 @@ struct Repairer: ~Copyable {
   func isCorrupt(_ index: LogIndex) -> Bool { segments.suspects.contains { $0.isMissing(index) } }
 
   func hasCorruptEntries(after index: LogIndex) -> Bool {
-    segments.suspects.contains { $0.missing?.last?.upperBound ?? 0 > index }
+    lastCorruptIndex > index
+  }
+
+  /// The last entry that is corrupt and has not been repaired, or 0.
+  var lastCorruptIndex: LogIndex {
+    segments.suspects.lazy.compactMap { $0.missing?.last?.upperBound }.max() ?? 0
   }
 
   /// Returns whether this node has no peers.

@@ -12,7 +12,7 @@ import RaftNode
 /// point, performs them in order and ends at the first failure. The first round of a term, the
 /// round after a failure and a periodic round first list the store and prune it. Other nodes
 /// only list the store, to learn which entries they may compact, and to check that the leader uploads
-/// to the same store. A leader runs a last round when it stops.
+/// to the same store. A stopping node runs a last round unless it follows a leader.
 ///
 /// Invariants:
 /// - At most one job is on the archive lane, and nothing else in the node waits for that lane.
@@ -92,8 +92,8 @@ final class Archiver: @unchecked Sendable {
 
   /// Tries to archive the remaining entries. A stopping node calls this until it returns `true`.
   func finish(_ member: OpenMember) -> Bool {
-    // A follower leaves the store alone. A thread in a hung file system can outlast its process.
-    guard hasResigned else { return true }
+    // Leave the store to a leader. A thread in a hung file system can outlast its process.
+    guard hasResigned || shutdown != nil || member.node.status.leader == nil else { return true }
     if shutdown == nil {
       shutdown = (member.applyScheduler.target, host.now + Self.shutdownTimeout)
       (hasRoundFailed, retryTime) = (false, .zero)
@@ -167,8 +167,9 @@ final class Archiver: @unchecked Sendable {
   /// Describes the applied entries, whose epochs are known.
   private func source(_ member: OpenMember) -> ArchiveLane.Source {
     let committed = min(member.applyScheduler.target, member.node.applied)
+    let afterLoss = member.node.lostEntry.flatMap { $0.isRetained ? nil : $0.index + 1 }
     return ArchiveLane.Source(
-      firstIndex: member.node.firstIndex, committed: committed,
+      firstIndex: afterLoss ?? member.node.firstIndex, committed: committed,
       epochs: applier.epochs.prefix(through: committed), snapshot: member.node.snapshotName,
       time: member.clock.time(at: host.now),
       entryBytesMax: member.node.budget.restoredEntryBytesMax)

@@ -230,7 +230,11 @@ final class BackupRun: @unchecked Sendable {
   /// A graceful shutdown must archive every acknowledged write.
   private func stop(_ site: Site) throws {
     write(on: try site.heal(), of: site)
-    for node in site.cluster.nodes { site.cluster[node].stop() }
+    let pause = Duration.milliseconds(random.pick([0, 0, 1000]))
+    for node in site.cluster.nodes.shuffled(using: &random) {
+      site.cluster[node].stop()
+      if pause > .zero { advance(by: pause) }
+    }
     advance(by: .seconds(5))
     for node in site.cluster.nodes { site.cluster.kill(node) }
     guard plan.archives, let last = site.acknowledged.max() else { return }
@@ -267,6 +271,15 @@ final class BackupRun: @unchecked Sendable {
     }
     site.history.entries = entries
     try site.heal()
+    if keepsRunning, random.oneIn(2) { try checkIdleForks() }
+  }
+
+  /// Idle clusters list the store for pruning, and must then record their forks.
+  private func checkIdleForks() throws {
+    guard plan.archives, plan.retention != nil, sites.count > 1 else { return }
+    for site in sites { try site.heal() }
+    advance(by: .seconds(3))
+    if try oracle.tools.archive.catalogs().count < sites.count { oracle.fail("a fork is hidden") }
   }
 
   private func damageStore() throws {
@@ -317,11 +330,7 @@ final class BackupRun: @unchecked Sendable {
     oracle.note("\(elapsed): end of the faults")
     for site in sites { try site.heal() }
     try oracle.checkRestores(&random)
-    // Idle clusters list the store for pruning, and must then record their forks.
-    if plan.archives, plan.retention != nil, sites.count > 1 {
-      advance(by: .seconds(3))
-      if try oracle.tools.archive.catalogs().count < sites.count { oracle.fail("a fork is hidden") }
-    }
+    try checkIdleForks()
     let chosen = random.pick(sites)
     for site in sites {
       let leader = try site.heal()
