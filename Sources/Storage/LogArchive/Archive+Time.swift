@@ -32,6 +32,12 @@ extension Archive {
       catalog.failure(.notRestorable, "cannot restore to \(time): \(reason)", near: index)
     }
     guard let before else { throw failure("all archived entries are later", near: 0) }
+    // A base stands for the entries that are not archived.
+    let start = catalog.archivedEntries(from: 1).last { $0.lowerBound <= before }?.lowerBound ?? 0
+    for base in catalog.objects
+    where base.kind == .snapshot && base.last.index < start && base.times.lowerBound > time {
+      after = min(after ?? .max, max(base.last.index, 1))
+    }
     if let after, after <= before {
       throw failure(
         "entry \(after) is later, but entry \(before) is not, because a clock was corrected; choose "

@@ -129,7 +129,11 @@ package struct ArchiveWriter {
     let (index, own) = (tip.lastIndex, catalog.listing.lineage(of: epochs.last!.id))
     let other = ArchiveCatalog(catalog.history.with(epoch: tip.epoch), in: catalog.listing)
     // Reopening a log replaces an epoch without entries, by one that the archive has not seen.
-    if other.lineage.contains(where: { $0.value >= index && own.contains(index, of: $0.key) }) {
+    // Two copies that have forgotten the same epochs may still differ in those entries.
+    let ancestors = other.lineage.filter {
+      $0.key != index || index == 0 || other.history.isCluster
+    }
+    if ancestors.contains(where: { $0.value >= index && own.contains(index, of: $0.key) }) {
       return epochs.last { epoch in
         epoch.firstIndex == index + 1 && unsentLinks.contains { $0.history.epoch == epoch.id }
       }

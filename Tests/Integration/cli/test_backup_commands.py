@@ -259,3 +259,16 @@ def test_wrong_locations_are_rejected_without_changes(source):
     backup(other, to="second")
     shutil.copytree("second", "archive", dirs_exist_ok=True)
     assert "several clusters" in restore(status=Exit.INCOMPATIBLE).stderr
+
+
+def test_copies_that_have_forgotten_their_epochs_are_not_mixed():
+    first, second = Log("first"), Log("second")
+    first.append(["common"])
+    shutil.copytree(first.path, second.path)
+    for log in first, second:
+        for n in range(70):
+            log.append([f"{log.path} {n}"])
+        raftlog("truncate", "--data", log, "--after", 4)
+    backup(first)
+    second.append(["new"])
+    assert "has a fork" in backup(second, status=Exit.INCOMPATIBLE).stderr

@@ -107,6 +107,11 @@ struct Dump: InspectCommand {
     if status == .clean {
       try printer.report.flush()
       let archived = catalog.archivedEntries(from: 1)
+      if keys.isActive, !range.isLimited, archived.first?.lowerBound != 1 {
+        Output.printDiagnostic(
+          "warning: the first entries are only in a snapshot, which was not searched; restore the "
+            + "archive to read their keys")
+      }
       let run = archived.first { $0.upperBound >= range.indices.lowerBound }
       try range.require(start: run?.lowerBound ?? catalog.lastIndex + 1, of: options.path)
       try range.require(end: archived.last?.upperBound ?? 0, of: options.path)
