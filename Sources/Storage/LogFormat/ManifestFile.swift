@@ -339,7 +339,8 @@ extension ByteWriter {
     u32(end.checksum)
     u64(end.statistics.lastTime.milliseconds)
     u64(end.statistics.latestTime.milliseconds)
-    u8(end.statistics.isOrdered ? 1 : 0)
+    let padding = end.statistics.paddingBytes
+    u8((end.statistics.isOrdered ? 1 : 0) | (padding > 0 ? 2 : 0))
     u64(end.statistics.entryCount)
     u64(end.statistics.payloadBytes)
     u32(UInt32(end.termRuns.count))
@@ -347,6 +348,7 @@ extension ByteWriter {
       u64(run.firstIndex)
       u64(run.term)
     }
+    if padding > 0 { u64(UInt64(padding)) }
   }
 
   private mutating func record(_ record: SegmentRecord) {
@@ -398,12 +400,14 @@ extension ByteReader {
       checksum: try u32(), termRuns: [])
     end.statistics.lastTime = LogTime(milliseconds: try counter())
     end.statistics.latestTime = LogTime(milliseconds: try counter())
-    end.statistics.isOrdered = try u8() != 0
+    let flags = try u8()
+    end.statistics.isOrdered = flags & 1 != 0
     end.statistics.entryCount = try counter()
     end.statistics.payloadBytes = try counter()
     for _ in 0..<(try u32()) {
       end.termRuns.append(TermRun(firstIndex: try counter(), term: try counter()))
     }
+    if flags & 2 != 0 { end.statistics.paddingBytes = try size() }
     return end
   }
 

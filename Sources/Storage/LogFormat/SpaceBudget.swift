@@ -22,8 +22,8 @@ package struct SpaceBudget: Sendable {
     package var bytes: Int
     /// The part of `bytes` that a repack is about to free.
     package var paddingBytes = 0
-    /// The part of `bytes` after the last entry, which a crash has left behind.
-    package var tailBytes = 0
+    /// Any other padding of small frames, and the space that a crash has left after the last entry.
+    package var emptyBytes = 0
     /// The uncompressed size of the entries, and of the live records among them.
     package var entryBytes = 0, recordBytes = 0
     /// The uncompressed size of the records in later segments that must move before this one is free.
@@ -36,16 +36,16 @@ package struct SpaceBudget: Sendable {
     fileprivate var packedBytes: Int { bytes - paddingBytes }
     fileprivate var liveBytes: Int {
       Int(
-        Double(packedBytes - tailBytes) * min(Double(recordBytes) / Double(max(entryBytes, 1)), 1))
+        Double(packedBytes - emptyBytes) * min(Double(recordBytes) / Double(max(entryBytes, 1)), 1))
     }
     /// The part of `liveBytes` that is garbage if only the live records are compressible.
     fileprivate var doubtfulBytes: Int {
-      max(liveBytes - max(packedBytes - tailBytes - (entryBytes - recordBytes), 0), 0)
+      max(liveBytes - max(packedBytes - emptyBytes - (entryBytes - recordBytes), 0), 0)
     }
     /// What the cleaner would write for this segment.
     fileprivate var movedBytes: Int { min(liveBytes, recordBytes) }
     /// The same if the live records were compressible only together with the garbage.
-    fileprivate var movedBytesMax: Int { min(packedBytes - tailBytes, recordBytes) }
+    fileprivate var movedBytesMax: Int { min(packedBytes - emptyBytes, recordBytes) }
 
     /// Returns the space that the cleaner needs in order to free this segment. Its entries take up to
     /// a step, however little the segment holds.

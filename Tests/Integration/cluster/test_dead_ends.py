@@ -190,3 +190,19 @@ def test_cluster_without_inodes_says_so_and_serves_reads(network):
     for node in network:
         shutil.rmtree(node.volume / "files")
     wait_for_space(network[1])
+
+
+def test_padding_between_compressed_records_is_not_live_data(cluster):
+    node = cluster.start("--log-max", 32 * MIB, size=1)[1]
+
+    def events():
+        if live_bytes(node) > 16.6 * MIB:
+            return [("XADD", "last", "*", "v", os.urandom(4000)) for _ in range(50)]
+        bodies = [os.urandom(500).hex() for _ in range(25)]
+        return [("XADD", key, "*", "v", body) for body in bodies for key in range(30)]
+
+    fill(node, events)
+    node.call("XTRIM", "last", "MAXLEN", node.call("XLEN", "last") - 1000)
+    for _ in range(20_000):
+        assert node.call("DEL", os.urandom(16).hex()) == 0
+    wait_for_space(node)

@@ -151,7 +151,7 @@ import Testing
 
   @Test func tailThatACrashLeftIsUsedButNotLive() {
     let budget = budget(live: log(live: 50)) {
-      ($0.segments[2].bytes, $0.segments[2].tailBytes) = (9 * Self.step, 8 * Self.step)
+      ($0.segments[2].bytes, $0.segments[2].emptyBytes) = (9 * Self.step, 8 * Self.step)
     }
     #expect(budget.report.freeBytes == 6 * Self.step && budget.liveBytes == 51 * Self.step)
   }

@@ -185,7 +185,7 @@ import Testing
   private static var statistics: SegmentStatistics {
     var statistics = SegmentStatistics()
     for last in [time + .seconds(5), time] {
-      statistics.add(entries: 25, bytes: 900, lastTime: last)
+      statistics.add(entries: 25, bytes: 900, frameBytes: 1500, lastTime: last)
     }
     return statistics
   }

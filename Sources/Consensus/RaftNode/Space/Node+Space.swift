@@ -97,10 +97,11 @@ extension Node {
       var segment = SpaceBudget.Segment(state, bytes: density.fileBytes)
       // Such a segment is never sealed, and so keeps its preallocated size.
       if record.hasDiscardedTail, record.seal == nil, record.capacity > segment.bytes {
-        (segment.bytes, segment.tailBytes) = (record.capacity, record.capacity - segment.bytes)
+        (segment.bytes, segment.emptyBytes) = (record.capacity, record.capacity - segment.bytes)
       }
       if state == .retained {
         if record.end != nil, engine.isRepacking { segment.paddingBytes = density.paddingBytes }
+        if segment.paddingBytes == 0 { segment.emptyBytes += density.sparseFrameBytes }
         while let extent = extents.first, extent.firstIndex <= last {
           (extents, extentBytes) = (extents.dropFirst(), extent.bytes)
           overhang += extentBytes

@@ -158,7 +158,7 @@ extension LogEngine {
     case .preallocate(let segment):
       cleaner.delete(temporaryFile: segment.name)
       // Requests fail only if the writer is blocked on this file, and cannot try a smaller one.
-      if !allocator.resetGrowth(), allocator.isAwaited { failQueuedWrites(cause, []) }
+      if !allocator.shrink(), allocator.isAwaited { failQueuedWrites(cause, []) }
       allocator.didFailToPreallocate()
     case .createReserve:
       cleaner.delete(temporaryFile: SpaceReserve.fileName)

@@ -133,13 +133,16 @@ struct Repacker: ~Copyable {
     }
     let bytesMax = min(segmentBytes, Self.mergedBytesMax)
     for i in segments.indices where densities[i]?.isSparse == true {
-      var (run, oldBytes, newBytes) = (i..<i + 1, densities[i]!.fileBytes, densities[i]!.entryBytes)
+      var (run, oldBytes, newBytes) = (
+        i..<i + 1, densities[i]!.fileBytes, densities[i]!.packedBytes
+      )
       // Bound the work of one repack, for which `close` waits. The last segment is active.
       while let next = densities[run.upperBound], next.isSparse,
-        newBytes + next.entryBytes <= bytesMax, oldBytes + next.fileBytes <= 4 * Self.mergedBytesMax
+        newBytes + next.packedBytes <= bytesMax,
+        oldBytes + next.fileBytes <= 4 * Self.mergedBytesMax
       {
         run = i..<run.upperBound + 1
-        (oldBytes, newBytes) = (oldBytes + next.fileBytes, newBytes + next.entryBytes)
+        (oldBytes, newBytes) = (oldBytes + next.fileBytes, newBytes + next.packedBytes)
       }
       // Merge only with results of similar size, so that an entry is rewritten only a few times.
       while run.lowerBound > 0, segments[run.lowerBound - 1].purpose == .repacked,

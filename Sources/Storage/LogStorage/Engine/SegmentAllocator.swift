@@ -78,10 +78,15 @@ struct SegmentAllocator: ~Copyable {
     Layout.segmentHeader + bytes + Layout.page + SegmentFooter.size(termRuns: 3, batches: 2)
   }
 
-  /// Resets the size of the next segment to `initialSegmentBytes`, and returns whether it was larger.
-  @discardableResult
-  mutating func resetGrowth() -> Bool {
-    exchange(&nextSegmentBytes, with: initialSegmentBytes) > initialSegmentBytes
+  mutating func resetGrowth() { nextSegmentBytes = min(nextSegmentBytes, initialSegmentBytes) }
+
+  /// Reduces the size of the next segment after a lack of space, and returns whether it was larger.
+  ///
+  /// A node must write an entry before it serves reads, so its first segment can be very small.
+  mutating func shrink() -> Bool {
+    let isEssential = exemptBytes > 0 && isAwaited && nextSegmentBytes <= initialSegmentBytes
+    let bytes = min(nextSegmentBytes, isEssential ? 16 * Layout.page : initialSegmentBytes)
+    return exchange(&nextSegmentBytes, with: bytes) > bytes
   }
 
   /// The current size limit of a segment.
@@ -170,7 +175,7 @@ struct SegmentAllocator: ~Copyable {
   mutating func didActivate() {
     state = .idle
     exemptBytes = 0
-    nextSegmentBytes = min(bytesMax, nextSegmentBytes * 4)
+    nextSegmentBytes = min(bytesMax, max(nextSegmentBytes * 4, initialSegmentBytes))
   }
 
   // MARK: Numbering

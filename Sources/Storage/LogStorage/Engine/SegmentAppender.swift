@@ -138,7 +138,8 @@ struct SegmentAppender {
     let (count, bytes, time) = (batch.count, batch.rawBytes, batch.lastTime)
     let written = batch.framed(frame, seed: seed)
     var next = end.advanced(by: written.bytes, written.frame)
-    next.statistics.add(entries: count, bytes: bytes, lastTime: time)
+    next.statistics.add(
+      entries: count, bytes: bytes, frameBytes: written.bytes.count, lastTime: time)
     if let truncateAfter { next.termRuns.removeAll { $0.firstIndex > truncateAfter } }
     // Most batches continue the current term run, which leaves the array unchanged.
     let isContinued = next.termRuns.last?.term == runs[0].term

@@ -234,6 +234,11 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
           _ = try check(records, contain: expected)
         }
       }
+      // Each of these takes a page between the records that the cleaner moves.
+      if random.oneIn(16) {
+        await send([["DEL", "other"]], to: node)
+        for _ in 0..<300 where oracle.isPassing { await send([["DEL", "missing"]], to: node) }
+      }
       await cluster.require("writes do not resume after a deletion") {
         await write(on: node, of: cluster)
       }
