@@ -10,7 +10,8 @@ import RaftNode
 ///
 /// Invariant: the staging directory is durable before any file of the log exists, and is removed
 /// only after all of them are durable in their final place. `DirectoryEvidence` refuses a directory
-/// that has it, so its removal is the commit point.
+/// that has it, so its removal is the commit point. While it has a `LOCK` file, nothing has been moved
+/// up, so a log beside it is somebody else's.
 package final class StagedDirectory {
   private typealias FileNames = DirectoryEvidence.FileNames
 
@@ -50,6 +51,8 @@ package final class StagedDirectory {
       // The advice in a log's error, to reopen the log, does not apply here.
       throw (error as? LogError)?.storageError ?? error
     }
+    try staging.remove(FileNames.lock)
+    try staging.sync(nil)
     for file in try staging.list() {
       try directory.rename("\(FileNames.staging)/\(file.name)", to: file.name)
     }
@@ -63,21 +66,27 @@ package final class StagedDirectory {
     let files = try directory.list()
     // An interrupted attempt may have moved some of its files out of the staging directory.
     let isUnfinished = files.contains { $0.name == FileNames.staging && $0.kind == .directory }
+    let hasMovedFiles =
+      isUnfinished && (try? directory.open("\(FileNames.staging)/\(FileNames.lock)", .read)) == nil
     let unrelated = files.first {
       ![FileNames.lock, "lost+found"].contains($0.name)
-        && !(isUnfinished && ($0.name == FileNames.staging || isNodeFile($0.name)))
+        && !(isUnfinished && $0.name == FileNames.staging || hasMovedFiles && isNodeFile($0.name))
     }
     guard let unrelated else { return }
     throw ArchiveError(
       .invalidTarget,
-      "\(directory.path) is not empty (found \(unrelated.name)); choose an empty or new directory")
+      "\(directory.path) is not empty (found \(unrelated.name)); choose an empty or new directory"
+        + (isUnfinished && !hasMovedFiles
+          ? ", or delete only \(FileNames.staging) to keep a log there" : ""))
   }
 
   /// Deletes the files of an earlier attempt.
   private func clear() throws {
     for file in try staging.list() { try staging.remove(file.name) }
-    for file in try directory.list() where isNodeFile(file.name) && file.name != FileNames.lock {
-      try directory.remove(file.name)
-    }
+    let moved = try directory.list().filter { isNodeFile($0.name) && $0.name != FileNames.lock }
+    for file in moved { try directory.remove(file.name) }
+    // Those files must not return beside the marker.
+    if !moved.isEmpty { try directory.sync(nil) }
+    _ = try staging.open(FileNames.lock, .create)
   }
 }

@@ -33,9 +33,11 @@ extension Archive {
     }
     guard let before else { throw failure("all archived entries are later", near: 0) }
     // A base stands for the entries that are not archived.
-    let start = catalog.archivedEntries(from: 1).last { $0.lowerBound <= before }?.lowerBound ?? 0
+    let archived = catalog.archivedEntries(from: 1)
     for base in catalog.objects
-    where base.kind == .snapshot && base.last.index < start && base.times.lowerBound > time {
+    where base.kind == .snapshot && base.last.index <= before && base.times.lowerBound > time
+      && !archived.contains(where: { $0.contains(base.last.index) })
+    {
       after = min(after ?? .max, max(base.last.index, 1))
     }
     if let after, after <= before {

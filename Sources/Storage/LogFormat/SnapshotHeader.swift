@@ -48,7 +48,7 @@ package struct SnapshotName: Hashable, Sendable, Comparable, CustomStringConvert
 ///         76    4  e: number of epochs
 ///         80    8  number of retained entries: last included index - boundary index
 ///         88    8  term of the boundary, or 0 if no entries are retained
-///         96    8  time of the log when the snapshot was taken
+///         96    8  time of the last entry
 ///        104    n  encoded configuration
 ///      104+n 16 e  epochs
 public struct SnapshotHeader: Hashable, Sendable {
@@ -67,7 +67,7 @@ public struct SnapshotHeader: Hashable, Sendable {
   /// The last entry that the log need not keep. It precedes `position` if the state machine
   /// retains entries, and equals it otherwise.
   public var boundary: LogPosition
-  /// The time of the log when the snapshot was taken, or the epoch if no entry had a time yet.
+  /// The time of the last entry, or the epoch if no entry had a time yet.
   public var time: LogTime
   /// The index of the log entry that contained `configuration`.
   public var configurationIndex: LogIndex

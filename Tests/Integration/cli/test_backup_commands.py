@@ -272,3 +272,13 @@ def test_copies_that_have_forgotten_their_epochs_are_not_mixed():
     backup(first)
     second.append(["new"])
     assert "has a fork" in backup(second, status=Exit.INCOMPATIBLE).stderr
+
+
+def test_repeated_restore_keeps_a_log_that_was_put_back(source):
+    damaged = entry_objects()[-1]
+    damaged.write_bytes(bytes(damaged.stat().st_size))
+    restore(status=Exit.CORRUPT)
+    shutil.copytree(source.path, "restored", dirs_exist_ok=True)
+    assert "delete only restore.unfinished" in restore("--to-index", 3, status=Exit.USAGE).stderr
+    shutil.rmtree("restored/restore.unfinished")
+    assert Log("restored").read().stdout == source.read().stdout

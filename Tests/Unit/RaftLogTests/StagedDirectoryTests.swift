@@ -58,7 +58,7 @@ import Testing
   @Test func nodeRefusesRecoveryThatFailedAtAnyMove() async throws {
     let recovery = try await makeRecovery()
     var names: [String] = []
-    try run(recovery, into: target) { names = $0 }
+    try run(recovery, into: target) { names = $0.filter { $0 != "LOCK" } }
     try #require(names.count >= 6)
     for name in names {
       let directory = try POSIXDirectory(path: "\(target)-\(name)", create: true)

@@ -66,6 +66,8 @@ final class ArchiveLane: @unchecked Sendable {
   /// The latest listing with this node's later changes. It is `nil` until a listing succeeds.
   private var writer: ArchiveWriter!
   private var firstIndex: LogIndex = 1
+  /// The planned base, which stays open because the node may replace it before its upload.
+  private var planned: (base: ArchiveObject, SnapshotContent?)?
   private var pruning = Result<Bool, any Error>.success(false)
 
   init(
@@ -90,7 +92,7 @@ final class ArchiveLane: @unchecked Sendable {
 
   /// Finds the log's history, in a new listing if `lists` is set.
   func begin(_ log: Source, lists: Bool) throws {
-    firstIndex = log.firstIndex
+    (firstIndex, planned) = (log.firstIndex, nil)
     if lists {
       (writer, pruning) = (nil, .success(false))
       writer = try ArchiveWriter(Archive(store: store), group: group, isCluster: true)
@@ -124,18 +126,19 @@ final class ArchiveLane: @unchecked Sendable {
     try writer.putLinks()
     guard writer.catalog.restorePoints.last?.upperBound ?? 0 <= log.committed else { return [] }
     // A damaged snapshot must not stop the entries. The scrubber has it replaced.
-    let opened = Result { try open(log.snapshot).base }
-    let (base, needsPruning) = (try? opened.get(), wasFull && retention != nil)
+    let opened = Result { try open(log.snapshot) }
+    let (base, needsPruning) = (try? opened.get().base, wasFull && retention != nil)
     let plan = writer.plan(from: log.firstIndex, base: base, fillsGaps: false) {
       addsDueBase && (needsPruning || isDue(base!, after: $0, of: log))
     }
     guard plan.isComplete else {
-      guard try opened.get().last.index <= log.committed else { throw Failure.outdatedPlan }
+      guard try opened.get().base.last.index <= log.committed else { throw Failure.outdatedPlan }
       throw Failure.unusableSnapshot("the node has compacted entries that its snapshot needs")
     }
     guard plan.addsBase, let retained = base?.indices else {
       return (plan.entries + writer.fillableGaps(from: firstIndex)).map(Step.entries)
     }
+    planned = try opened.get()
     func entries(in range: Range<LogIndex>) -> [Step] {
       plan.entries.filter { $0.overlaps(range) }.map { .entries($0.clamped(to: range)) }
     }
@@ -186,7 +189,7 @@ final class ArchiveLane: @unchecked Sendable {
   }
 
   func uploadBase(_ name: SnapshotName?) throws {
-    let (base, content) = try open(name)
+    let (base, content) = try planned.take() ?? open(name)
     do {
       try writer.put(base, from: content)
     } catch let error as FormatError {
@@ -194,6 +197,9 @@ final class ArchiveLane: @unchecked Sendable {
     }
     reporter.uploaded(bytes: base.size)
   }
+
+  /// Releases the snapshot of a round that has ended early.
+  func abandonPlan() { planned = nil }
 
   private func open(_ name: SnapshotName?) throws -> (base: ArchiveObject, SnapshotContent?) {
     guard let name else { return (writer.start(), nil) }

@@ -50,6 +50,8 @@ final class Archiver: @unchecked Sendable {
   private var isBusy = false
   /// The start of the latest round or listing, and `Node.appendedBytes` at that time.
   private var latest: (time: Duration, appendedBytes: Int)?
+  /// The next entry that the current round uploads.
+  private var nextUpload: LogIndex = 0
   private var retryTime = Duration.zero
   /// The term in which this node has listed the store as the leader, and when to list it again.
   private var listing: (term: Term, expiry: Duration)?
@@ -119,7 +121,19 @@ final class Archiver: @unchecked Sendable {
     updateLag(member)
     reporter.record(status, overruns: member.archiveHold.overruns, at: host.now)
     startIfDue(member)
-    host.execute(at: host.now + min(Self.checkInterval, options.interval)) { [self] in check() }
+    let interval = min(Self.checkInterval, options.interval)
+    context.repeatTask(after: interval, deadline: { [self] in nextRound }) { [self] in check() }
+  }
+
+  /// The time at which a sleeping node must check again.
+  private var nextRound: Duration {
+    guard let member = context.stage.member, !isBusy else { return .zero }
+    updateLag(member)
+    let hasWork =
+      status.lagEntries > 0 || status.error != nil || member.node.holdsEndedSegment
+      || report?.hasExpiredObjects == true || report?.firstInGap != nil
+    let next = member.node.roleKind == .leader ? listing?.expiry : expected?.deadline
+    return max(retryTime, hasWork ? .zero : next ?? .zero)
   }
 
   private func updateLag(_ member: OpenMember) {
@@ -199,6 +213,8 @@ final class Archiver: @unchecked Sendable {
     guard !log.epochs.epochs.isEmpty else { return }
     let round = Round(term: member.node.term, start: host.now, committed: log.committed)
     (isBusy, latest, expected) = (true, (round.start, member.node.appendedBytes), nil)
+    nextUpload = (member.node.newestSnapshot?.boundary.index ?? 0) + 1
+    if let report { adopt(report, member) }
     let prunes = shutdown == nil && (lists || report?.hasExpiredObjects == true)
     run { [lane, hasRoundFailed, wasStoreFull, isLast = shutdown != nil] in
       try lane.begin(log, lists: lists)
@@ -230,10 +246,7 @@ final class Archiver: @unchecked Sendable {
     if let last = status.restorePoints?.upperBound, last >= round.committed {
       caughtUpTime = max(caughtUpTime, round.start)
     }
-    guard isLeading(round, member) || shutdown != nil else {
-      isBusy = false
-      return
-    }
+    guard isLeading(round, member) || shutdown != nil else { return abandonRound() }
     var rest = round
     switch rest.steps.popFirst() {
     case .entries(let range): upload(range, before: rest, member)
@@ -247,6 +260,8 @@ final class Archiver: @unchecked Sendable {
       let source = member.node.entries(
         from: range.lowerBound, through: range.upperBound - 1, bytesMax: Archive.objectBytes)
     else { return fail(ArchiveLane.Failure.outdatedPlan, member) }
+    nextUpload = range.lowerBound
+    if let report { adopt(report, member) }
     run { [lane] in
       try lane.upload(range, from: source)
     } then: { [self] next, member in
@@ -276,12 +291,14 @@ final class Archiver: @unchecked Sendable {
     // The points after this node's entries may turn out to be the other side of a fork.
     let archived = min(status.restorePoints?.upperBound ?? 0, member.node.applied)
     let firstInGap = member.node.roleKind == .leader ? report.firstInGap : nil
-    let first = min(archived + 1, firstInGap ?? .max)
+    var first = min(archived + 1, firstInGap ?? .max)
+    // After an overrun, hold the entries of the next base, or a slow store would never get one.
+    if first < member.node.firstIndex { first = max(first, nextUpload) }
     if exchange(&member.archiveHold.firstIndex, with: first) < first { context.step(.unpinned) }
   }
 
   private func succeed() {
-    (isBusy, hasRoundFailed, wasStoreFull) = (false, false, false)
+    (isBusy, hasRoundFailed, wasStoreFull, nextUpload) = (false, false, false, 0)
     guard let member = context.stage.member, member.node.roleKind == .leader,
       let last = status.restorePoints?.upperBound, last > member.node.lastPosition.index
     else { return setError(report?.problem) }
@@ -297,14 +314,24 @@ final class Archiver: @unchecked Sendable {
     if let reason { reporter.failed(reason) } else { reporter.recovered() }
   }
 
+  private func abandonRound() {
+    (isBusy, nextUpload) = (false, 0)
+    host.execute(on: .archive) { [lane] in lane.abandonPlan() }
+  }
+
   private func fail(_ error: any Error, _ member: OpenMember) {
-    isBusy = false
+    abandonRound()
     var reason = "\(error)"
     switch error as? ArchiveLane.Failure {
     case nil: wasStoreFull = (error as? ArchiveError)?.isOutOfSpace == true
-    case .outdatedPlan: return
+    case .outdatedPlan:
+      guard status.lag > options.interval + Self.uploadAllowance else { return }
+      reason =
+        "entries are compacted before they are uploaded; use a faster store, or allow a larger log"
     case .missingSnapshot(let name):
-      guard name == member.node.snapshotName else { return }
+      guard name == member.node.snapshotName else {
+        return fail(ArchiveLane.Failure.outdatedPlan, member)
+      }
       return fail(ArchiveLane.Failure.unusableSnapshot("\(name) is missing"), member)
     case .unreadableEntry(let index, let cause):
       reason = "cannot read entry \(index) from the log: \(cause)"

@@ -213,13 +213,22 @@ package final class StandaloneSnapshots: Sendable {
     }
   }
 
+  /// Returns the time of an entry, or that of the log if the entry cannot be read.
+  private func time(of index: LogIndex) -> LogTime {
+    let (request, latest) = driver.state.withLock {
+      ($0.engine.readRequest(from: index), $0.engine.time)
+    }
+    let entries = try? request?.read(bytesMax: 1, in: directory).first?.batch.entries()
+    return entries?.first { $0.index == index }?.time ?? latest
+  }
+
   /// Writes and syncs the temporary file, then verifies it on the device.
   private func stage(
     _ name: SnapshotName, _ capture: StateCapture, _ cancellation: Cancellation
   ) throws {
     var header = SnapshotHeader(
       group: group, uid: state.withLock { UID(using: &$0.random) }, name: name,
-      configurationIndex: 0, configuration: Bytes(), time: LogTime(milliseconds: wallClockNow()))
+      configurationIndex: 0, configuration: Bytes(), time: time(of: name.index))
     header.epochs = driver.state.withLock { $0.engine.epochs }.prefix(through: name.index)
     _ = try SnapshotWriter.write(capture, header: header, in: directory) {
       try cancellation.check()
