@@ -68,6 +68,8 @@ package struct SpaceBudget: Sendable {
     package var segments: [Segment] = []
     /// The size of the newest snapshot.
     package var snapshotBytes = 0
+    /// What compression saves in that snapshot. A small change can lose it, so it counts as live.
+    package var savedSnapshotBytes = 0
     /// An upper bound on the size of the next snapshot, or `nil` if snapshots are not automatic.
     package var nextSnapshotBytes: Int?
     /// Whether entries have been applied since the newest snapshot.
@@ -128,7 +130,8 @@ package struct SpaceBudget: Sendable {
     let free = min(quotaFree, diskFree)
 
     // The next snapshot may turn out to be no larger than the newest.
-    let diskFreeLater = disk - log - 2 * min(newest, next)
+    let uncompressed = newest + usage.savedSnapshotBytes
+    let diskFreeLater = disk - log - 2 * min(uncompressed, next)
     let isAutomatic = usage.nextSnapshotBytes != nil
     let snapshotGain = isAutomatic ? min(quotaFree, diskFreeLater) + released - free : 0
     let takesSnapshots = isAutomatic && !usage.hasSnapshotFailed
@@ -159,7 +162,7 @@ package struct SpaceBudget: Sendable {
     needsSnapshot =
       isAutomatic && usage.hasNewState
       && (free < goal && snapshotGain >= step / 8 && !isCleaning
-        || isFull && (newest > step / 4 && !isQuotaLower || usage.hasSnapshotFailed))
+        || isFull && (uncompressed > step / 4 && !isQuotaLower || usage.hasSnapshotFailed))
     var report = SpaceReport()
     // Amounts below an eighth of a step are not reclaimed.
     (report.freeBytes, report.promisedBytes, report.stepBytes) = (free, goal - step / 4, step)

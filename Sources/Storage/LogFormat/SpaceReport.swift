@@ -65,10 +65,15 @@ public struct SpaceReport: Hashable, Sendable {
 
   package var isLimited: Bool { stepBytes < SpaceBudget.unlimited / 128 }
 
+  /// Whether there is, or will be, space for any number of deletions.
+  package var acceptsDeletions: Bool {
+    max(freeBytes, promisedBytes) > SpaceUse.deletion.reservedBytes(step: stepBytes)
+  }
+
   /// Returns the most that entries of `bytes` take from `freeBytes`, if they also add `stateBytes`.
   package func cost(of use: SpaceUse, bytes: Int, stateBytes: Int) -> Int {
     let isCopied = countsSnapshots && (use == .growth || use == .records)
-    return (isCopied ? 2 * bytes : bytes) + stateBytes + 2 * Layout.page
+    return (isCopied ? 2 : 1) * (bytes + stateBytes) + 2 * Layout.page
   }
 
   /// Decides on a request, after requests that cost `pendingBytes` and are not in the report.
@@ -97,7 +102,9 @@ public struct SpaceReport: Hashable, Sendable {
         return use == .deletion && pendingBytes + 4 * cost <= unusedBytes ? .lastResort : .full
       }
       if cost > promised, bytes > limit { return .tooLarge(limit: limit) }
-      needed = min(cost, promised)
+      // Moved records can grow, so a cleaner that is behind keeps the space below the deliveries.
+      let slack = needsCleaning ? SpaceUse.delivery.reservedBytes(step: stepBytes) - reserved : 0
+      needed = min(cost + slack, promised)
     }
     return pendingBytes + needed <= room ? .accept : .wait
   }

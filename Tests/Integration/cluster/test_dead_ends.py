@@ -186,7 +186,10 @@ def test_cluster_without_inodes_says_so_and_serves_reads(network):
         network.wait_until(lambda node=node: "no free inodes" in node.stderr, "the error")
     network.wait_until_ready()
     network.retry_on_election(lambda: fill(network[1], shared_event))
-    assert network.wait_until(lambda: network[2].try_call("GET", "old"), "a read") == "value"
+    # One node may have had no room for the last entry that the other two committed.
+    network.wait_until(
+        lambda: [node.try_call("GET", "old") for node in network].count("value") >= 2, "reads"
+    )
     for node in network:
         shutil.rmtree(node.volume / "files")
     wait_for_space(network[1])
@@ -206,3 +209,24 @@ def test_padding_between_compressed_records_is_not_live_data(cluster):
     for _ in range(20_000):
         assert node.call("DEL", os.urandom(16).hex()) == 0
     wait_for_space(node)
+
+
+def test_snapshot_counts_at_its_uncompressed_size(network):
+    network.create(1, volume_bytes=64 * MIB)
+    node = network.start(size=1)[1]
+    keys, value = itertools.count(), os.urandom(65_400)
+    count = fill(node, lambda: [("SET", next(keys), value)])
+    assert 20 * MIB < count * len(value) < 30 * MIB
+    node.call("DEL", *range(count // 2))
+    wait_for_space(node)
+
+
+def test_one_transaction_cannot_fill_the_margin_with_consumers(network):
+    network.create(1, volume_bytes=32 * MIB)
+    node = network.start(size=1)[1]
+    for key in range(70):
+        node.call("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")
+    fill(node, lambda: [("XADD", "queue", "*", "v", os.urandom(200_000))])
+    streams = ("COUNT", 1, "STREAMS", *range(70), *[0] * 70)
+    reads = [("XREADGROUP", "GROUP", "g", os.urandom(1000), *streams) for _ in range(70)]
+    assert fill(node, lambda: reads) == 0

@@ -187,6 +187,19 @@ import Testing
     try cluster.perform(Blobs.set(10))
   }
 
+  @Test func leaderThatCannotDeleteHandsOverToAFullPeer() throws {
+    let cluster = try Blobs.cluster()
+    for node in cluster.nodes { cluster[diskOf: node].capacity = Self.capacity }
+    _ = try fill(cluster)
+    cluster.advance(by: .seconds(3))
+    let stuck = try cluster.leader()
+    cluster[diskOf: stuck].capacity = 0
+    for _ in 0..<40 { _ = try? cluster.perform(Blobs.delete(255)) }
+    cluster.advance(by: .seconds(3))
+    #expect(try cluster.leader() != stuck)
+    try cluster.perform(Blobs.delete(0))
+  }
+
   @Test func overwritesNeverFillTheDisk() throws {
     let cluster = try Blobs.cluster(nodes: 1)
     cluster[diskOf: 1].capacity = Self.capacity

@@ -29,7 +29,10 @@ extension Leader {
       guard id != server.id else { return own }
       guard let i = peerIndex(of: id) else { return nil }
       // A report says nothing about the entries of earlier terms that the member has yet to receive.
-      let isCurrent = peers[i].match >= noopIndex && isResponsive(peers[i], server)
+      let isCurrent =
+        peers[i].match >= noopIndex
+        && (isResponsive(peers[i], server)
+          || isSilenceExcused(peers[i], server))
       let isLimited = space.report.isLimited || peers[i].space.report.isLimited
       return isCurrent || !isLimited ? admission(by: peers[i].space) : nil
     }
@@ -71,12 +74,16 @@ extension Leader {
   ///
   /// The leader first waits for two election timeouts, in which a snapshot often frees its space.
   func successorWithSpace(_ server: borrowing ServerState) -> NodeID? {
+    let isStuck = !server.space.acceptsDeletions
+    func isBetter(_ report: SpaceReport) -> Bool {
+      !report.isFull || isStuck && report.acceptsDeletions
+    }
     guard let since = server.fullSince, server.now - since >= server.electionTimeout * 2,
-      transfer == nil, !hasUnresolvedProposals, hasQuorum(server, { !$0.isFull })
+      transfer == nil, !hasUnresolvedProposals, hasQuorum(server, isBetter)
     else { return nil }
     let last = server.log.last.index
     return peers.first {
-      $0.match == last && configuration.configuration.isVoter($0.id) && !$0.space.report.isFull
+      $0.match == last && configuration.configuration.isVoter($0.id) && isBetter($0.space.report)
         && isResponsive($0, server)
     }?.id
   }

@@ -42,7 +42,7 @@ extension Node {
     diskFull = .waiting(until: now + DiskFullState.retryInterval)
     releaseHeadroom()
     checkSpace()
-    if let info = receiver.cancelInstallation(ifAffectedBy: failure) {
+    if let info = receiver.cancelInstallation(ifAffectedBy: failure, &state) {
       step(.fileTransferFailed(info.uid))
     }
   }

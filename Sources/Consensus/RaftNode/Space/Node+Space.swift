@@ -6,6 +6,8 @@ import Raft
 struct SpaceState {
   /// The last result of `StorageDirectory.measureCapacity`, unless `assumeNoFreeSpace` lowered it.
   var capacity: Int?
+  /// The uncompressed sizes of the newest snapshot and of its successor.
+  var stateBytes: [UID: Int] = [:]
   fileprivate var measuredCapacity = 0
   fileprivate(set) var budget = SpaceBudget(SpaceBudget.Usage())
   /// The size of the entries after the boundary of the newest snapshot.
@@ -58,6 +60,12 @@ extension Node {
 
   private var newestSnapshotBytes: Int { snapshots.newest?.bytes ?? 0 }
 
+  /// See `SpaceBudget.Usage.savedSnapshotBytes`. It matters only if a cleaner depends on snapshots.
+  private var savedSnapshotBytes: Int {
+    guard retention.liveData != nil, let newest = snapshots.newest else { return 0 }
+    return max((space.stateBytes[newest.uid] ?? 0) - newest.bytes, 0)
+  }
+
   /// Whether there is space for the preallocated files, the fallback snapshot and the compacted log.
   private var allFilesFit: Bool {
     space.fits(
@@ -72,7 +80,7 @@ extension Node {
   /// Retained entries stay in the log, so a state that has them and no `LiveData` counts as constant.
   var nextSnapshotBytes: Int? {
     guard schedule.policy.isAutomatic else { return nil }
-    let (newest, index) = (newestSnapshotBytes, snapshotIndex ?? 0)
+    let (newest, index) = (newestSnapshotBytes + savedSnapshotBytes, snapshotIndex ?? 0)
     guard let live = retention.liveData else {
       return newest + (retention.firstIndex == nil ? engine.entryBytes(after: index) : 0)
     }
@@ -129,6 +137,7 @@ extension Node {
     usage.stepBytesMin = min(engine.options.initialSegmentBytes, engine.options.segmentBytes)
     usage.segments = measureSegments()
     (usage.snapshotBytes, usage.nextSnapshotBytes) = (newestSnapshotBytes, nextSnapshotBytes)
+    usage.savedSnapshotBytes = savedSnapshotBytes
     // A snapshot during the replay at startup could miss the deletions at the end of the log.
     usage.hasNewState =
       applied > snapshotIndex ?? 0 && applied >= min(core.commitIndex, recoveredLastIndex)
@@ -205,7 +214,7 @@ extension Node {
       || diskFull != nil && !isReclaiming
     // Only a later entry can help then. Space that has not been measured yet is for the snapshot.
     let disk = usage.capacity.map {
-      min($0, SpaceBudget.unlimited) - (isBlocked ? -step : reserved)
+      min($0, SpaceBudget.unlimited) - (isBlocked ? usage.snapshotBytes - step : reserved)
     }
     state.engine.diskBytesMax = min(
       disk ?? .max, (usage.quota ?? .max) + (space.overdraftBytes ?? 0))

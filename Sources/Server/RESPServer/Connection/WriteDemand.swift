@@ -33,12 +33,15 @@ struct WriteDemand {
   private var addsMetadata = false
   /// The number of groups to which the commands can add a consumer.
   private var groupCount = 0
+  /// The size of the names of the consumers that reads can add.
+  private var consumerBytes = 0
   private(set) var clears = false
   private var writeCount = 0
 
   /// What the commands do to the disk. `isInSession` applies to a transaction as a whole.
   func spaceUse(isInSession: Bool) -> SpaceUse {
-    if growth == .data { return .growth }
+    // One request must not use up the share of deliveries. An ordinary read stays below these limits.
+    if growth == .data || deliveryBytes > 4 << 20 || consumerBytes > 256 << 10 { return .growth }
     if addsMetadata || isInSession && returnsValues { return .delivery }
     if growth == .consumers, groupCount <= 64, !isInSession { return .claim }
     return growth > .nothing ? .delivery : .deletion
@@ -67,6 +70,7 @@ struct WriteDemand {
       lookupCount += read.sources.count
       groupCount += read.sources.count
       deliveryBytes += read.growthBytesMax
+      consumerBytes += read.consumerBytesMax
     case .autoClaim(let claim):
       hasScan = true
       groupCount += 1
