@@ -107,6 +107,31 @@ package final class NodeHandle: Sendable {
     applier.shutdown()
   }
 
+  // MARK: For a `SharedHost`, on the event loop
+
+  /// See `NodeDriver.hasRequests`.
+  package var hasRequests: Bool { loop.hasRequests }
+
+  package func wake() { loop.step(.wake) }
+
+  package func alarmDidFire() {
+    loop.stage.member?.sleep?.resumeTasks()
+    loop.step(.deadline)
+  }
+
+  package func receive(_ notice: SleepNotice, from peer: NodeID) {
+    if let member = loop.stage.member { member.sleep?.receive(notice, from: peer, member) }
+  }
+
+  /// See `SleepCoordinator.isAffected`.
+  package func isAffected(by peer: NodeID, isConnected: Bool) -> Bool {
+    loop.stage.member.flatMap { $0.sleep?.isAffected(by: peer, isConnected: isConnected, $0) }
+      ?? false
+  }
+
+  /// Call this on the lane, not on the event loop.
+  package func closeFiles(of lane: HostLane) { loop.io.closeFiles(of: lane) }
+
   // MARK: Proposals
 
   /// Proposes entries atomically.
@@ -217,6 +242,7 @@ package final class NodeHandle: Sendable {
     return try await onLoop { loop, reply in
       loop.subscriptions.requestPage(
         .init(index: index, last: last ?? .max, deadline: deadline, reply: reply), context: loop)
+      if deadline != nil { loop.stage.member?.sleep?.resumeTasks() }
     }
   }
 
@@ -305,6 +331,16 @@ package final class NodeHandle: Sendable {
     -> LogPosition
   {
     try await administer { $0.changeCluster(change, $1) }
+  }
+
+  /// Makes one attempt at a change, which fails unless this node still leads in `term`.
+  package func changeCluster(_ change: ClusterChange, in term: Term)
+    async throws(ReplicatedLogError)
+  {
+    let _: LogPosition = try await onLoop { [self] loop, reply in
+      guard leaderTerm == term else { return reply.fail(ReplicatedLogError(.notLeader(hint: nil))) }
+      loop.changeCluster(change, reply)
+    }
   }
 
   /// Transfers leadership and waits until this node follows `target`.

@@ -16,6 +16,8 @@ package struct ReplicatedLogOptions: Sendable {
   package var listenAddress: PeerAddress?
   /// The `HOST:PORT` at which this node serves clients, which it tells its peers.
   package var clientAddress: String?
+  /// Set for a group of a `SharedHost`, whose `peers` list only this node.
+  package var origin: GroupOrigin?
   package var node = NodeOptions()
   package var archive: ArchiveOptions?
   /// How long a request waits for a leader before it fails with `notLeader`. Zero disables waiting.

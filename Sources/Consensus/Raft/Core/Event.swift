@@ -6,6 +6,14 @@ public enum Event: Sendable {
   case received(Envelope)
   /// The clock has reached or passed `RaftCore.deadline`.
   case deadline
+  /// Stops the timers of a node without pending requests, until a message or a request arrives.
+  ///
+  /// The caller takes over failure detection, and must send `wake` if the leader may have failed.
+  case sleep
+  /// Restarts the timers. A node without a reachable leader campaigns as soon as it may.
+  case wake
+  /// Limits the cached entries to this many bytes, if that is below `RaftOptions.tailBytesMax`.
+  case limitCache(bytes: Int)
   /// Proposes entries for the log. A follower forwards the proposal to the leader.
   case propose(Proposal)
   /// This write and all earlier writes are durable.

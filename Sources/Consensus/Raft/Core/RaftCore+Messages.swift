@@ -60,7 +60,7 @@ extension RaftCore {
     case .propose(let request): replyAsNonLeader(request, from: envelope.from, in: envelope.term)
     case .proposeReply(let reply): server.receive(reply, from: envelope.from)
     case .timeoutNow, .read, .voteReply, .appendReply, .chunkReply, .readReply, .repair,
-      .repairReply, .comparison:
+      .repairReply, .runtime:
       break
     }
   }
@@ -99,7 +99,7 @@ extension RaftCore {
     case .propose(let request): receive(request, from: peer)
     case .proposeReply(let reply): server.receive(reply, from: peer)
     // These messages are handled outside the core, which has no access to payloads or states.
-    case .repair, .repairReply, .comparison: break
+    case .repair, .repairReply, .runtime: break
     }
   }
 

@@ -42,7 +42,9 @@ public struct RaftCore: ~Copyable {
     }
     server = ServerState(recovered, options, seed: seed)
     server.advance(to: now)
-    server.extendVoteLease(by: max(options.electionTimeout, ServerState.reportedLeaseMax))
+    server.extendVoteLease(
+      by: max(
+        options.hasFailureDetector ? .zero : options.electionTimeout, ServerState.reportedLeaseMax))
     var follower = Follower(campaignAt: nil, &server)
     // A sole voter can campaign immediately, because no other node can be the leader.
     if server.isSoleVoter { follower.expireElectionTimer(at: now) }
@@ -51,6 +53,7 @@ public struct RaftCore: ~Copyable {
 
   /// The time at which the caller must deliver `Event.deadline`, or `nil` if no timer is running.
   public var deadline: Duration? {
+    if server.isAsleep { return nil }
     if server.hasEntriesToApply, role.kind == .follower { return server.now }
     guard let proposalDeadline = server.forwardedProposals.deadline else { return role.deadline }
     return role.deadline.map { min($0, proposalDeadline) } ?? proposalDeadline
@@ -70,6 +73,7 @@ public struct RaftCore: ~Copyable {
     let first = effects.count
     server.advance(to: now)
     swap(&server.effects, &effects)
+    if server.isAsleep, isWoken(by: event) { wake() }
     handle(event)
     server.saveHardState()
     do {
@@ -103,7 +107,10 @@ public struct RaftCore: ~Copyable {
   private mutating func handle(_ event: consuming Event) {
     switch event {
     case .received(let envelope): receive(envelope)
-    case .deadline: handleDeadline()
+    case .deadline: if !server.isAsleep { handleDeadline() }
+    case .sleep: sleep()
+    case .wake: campaignSoonIfLeaderless()
+    case .limitCache(let bytes): server.limitCache(toBytes: bytes)
     case .propose(let proposal): propose(proposal)
     case .durable(let write): handleDurableWrite(write)
     case .partlyDurable(let index): if !isHalted { server.completeWritePartly(through: index) }
@@ -176,8 +183,10 @@ public struct RaftCore: ~Copyable {
       // Resolve the proposals that were forwarded to this peer as `unknown`. The peer may have
       // appended them before the connection failed.
       if server.forwardedProposals.wereSent(to: peer) { server.abandonForwardedProposals() }
-      withFollower { follower, _ in
-        if follower.leader == peer { follower.isLeaderReachable = false }
+      withFollower { follower, server in
+        guard follower.leader == peer else { return nil }
+        follower.isLeaderReachable = false
+        server.shortenVoteLease()
         return nil
       }
     }

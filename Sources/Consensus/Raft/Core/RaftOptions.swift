@@ -66,6 +66,11 @@ public struct RaftOptions: Hashable, Sendable {
   public var tailBytesMax = 16 << 20
   /// The size in bytes up to which the driver merges requests into one proposal.
   package var proposalBatchBytesMax = 1 << 20
+  /// Whether the caller reports every failure of a peer with `Event.unreachable`.
+  ///
+  /// Mere silence then means an overload, which an election would make worse, so the node is patient.
+  /// After a failure or a restart, it denies votes only for as long as lease reads require.
+  package var hasFailureDetector = false
   /// The size in bytes to which the cache shrinks once its entries are fully replicated and
   /// applied. Defaults to 1 MiB.
   ///

@@ -33,6 +33,8 @@ struct ServerState: ~Copyable {
   /// See `Event.space`.
   var space = SpaceReport()
   var isCleanerBlocked = false
+  /// See `Event.sleep`.
+  var isAsleep = false
   /// The time since which `space` has been full.
   var fullSince: Duration?
   /// The index of the last application entry, as of the latest `Event.applied`.
@@ -88,6 +90,15 @@ struct ServerState: ~Copyable {
   /// Extends the vote lease to at least `duration` from now, if `checkQuorum` is enabled.
   mutating func extendVoteLease(by duration: Duration) {
     if options.checkQuorum { voteLeaseDeadline = max(voteLeaseDeadline, now + duration) }
+  }
+
+  /// The additional time for which a reachable peer may be silent.
+  var patience: Duration { options.hasFailureDetector ? electionTimeout * 4 : .zero }
+
+  /// Keeps only the part of the vote lease on which an unreachable leader may rely.
+  mutating func shortenVoteLease() {
+    guard options.hasFailureDetector else { return }
+    voteLeaseDeadline = min(voteLeaseDeadline, now + Self.reportedLeaseMax)
   }
 
   /// Whether this node may start an election, which requires it to be a voter without a loss
@@ -210,6 +221,9 @@ struct ServerState: ~Copyable {
     writes.truncate(after: index)
     effects.append(.truncate(writes.issue(last: index, bytes: 0, at: now), after: index))
   }
+
+  mutating func limitCache(toBytes bytes: Int) { log.tailBytesLimit = bytes }
+  mutating func clearCache() { log.clearTail() }
 
   mutating func didRepair(_ entries: LogSlice) { log.didRepair(entries) }
 

@@ -45,6 +45,9 @@ struct Follower: ~Copyable {
 
   mutating func resetElectionTimer(_ server: inout ServerState) {
     electionDeadline = server.nextElectionDeadline()
+    if server.options.hasFailureDetector, leader != nil, isLeaderReachable {
+      electionDeadline += server.patience
+    }
   }
 
   /// Makes the follower campaign on the next `Event.deadline`.

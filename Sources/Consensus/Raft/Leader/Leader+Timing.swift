@@ -51,13 +51,20 @@ extension Leader {
     server.now - peer.lastContact < server.electionTimeout
   }
 
+  /// Returns whether a sleep or an overload explains a peer's silence; see `ServerState.patience`.
+  func isSilenceExcused(_ peer: Progress, _ server: borrowing ServerState) -> Bool {
+    peer.state == .replicating && server.now < max(peer.lastContact, wakeTime) + server.patience
+  }
+
   /// Returns the time of the last contact with a quorum (Raft dissertation 6.2).
   func lastContactWithQuorum(_ server: borrowing ServerState) -> Duration {
     let now = server.now
     // `agreedIndex` returns the highest value that a quorum has reached, here a timestamp.
     let agreed = quorum.agreedIndex { id in
-      let lastContact = id == server.id ? now : progress(of: id)?.lastContact ?? .zero
-      return UInt64(lastContact.nanoseconds)
+      guard let peer = progress(of: id) else {
+        return id == server.id ? UInt64(now.nanoseconds) : 0
+      }
+      return UInt64((isSilenceExcused(peer, server) ? now : peer.lastContact).nanoseconds)
     }
     return .nanoseconds(Int64(agreed ?? 0))
   }

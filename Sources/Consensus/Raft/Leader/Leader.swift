@@ -45,6 +45,8 @@ struct Leader: ~Copyable {
   /// The time of the scheduled commit index broadcast, if any.
   var commitDeadline: Duration?
   var quorumDeadline: Duration
+  /// When the leader last woke. Its followers could not reply before that.
+  var wakeTime = Duration.zero
 
   /// Starts leading the current term by appending and replicating a no-op entry.
   ///

@@ -14,7 +14,7 @@ public struct SnapshotInfo: Hashable, Sendable {
   public var uid: UID
   /// The file size in bytes. Must be positive.
   public var bytes: Int
-  /// The time of the log when the snapshot was taken. The core does not use it.
+  /// The time of the last entry. The core does not use it.
   public var time: LogTime
 
   /// Creates the metadata for a snapshot file. The boundary defaults to `position`.
@@ -42,6 +42,8 @@ public struct SnapshotInfo: Hashable, Sendable {
 struct LogMetadata {
   private(set) var terms: TermTable
   private(set) var tail: CachedTail
+  /// See `Event.limitCache`.
+  var tailBytesLimit = Int.max { didSet { tail.trim(to: tailBytesLimit) } }
   private(set) var configurations: ConfigurationHistory
   /// The latest snapshot, if any.
   private(set) var snapshot: SnapshotInfo?
@@ -107,7 +109,7 @@ struct LogMetadata {
     if previousIndex < last.index { truncate(after: previousIndex) }
     terms.append(slice.runs, through: slice.last)
     tail.append(through: slice.last, bytes: slice.bytes)
-    tail.trim(to: options.tailBytesMax)
+    tail.trim(to: min(options.tailBytesMax, tailBytesLimit))
     tail.trim(to: options.tailBytesKept, through: min(minPeerMatch, applied))
     // The snapshot's configuration supersedes those among the entries that it retains.
     for entry in slice.configurations where entry.index > snapshotPosition.index {

@@ -58,9 +58,9 @@ public indirect enum Message: Hashable, Sendable {
   case repair(RepairRequest)
   /// The reply to `repair`.
   case repairReply(RepairReply)
-  /// Part of a comparison of the replicas' states. The runtime defines the contents and handles the
-  /// message, whose term is 0.
-  case comparison(Bytes)
+  /// Part of a comparison of the replicas' states, or the traffic between two hosts of many groups.
+  /// The runtime defines the contents and handles the message, whose term is 0.
+  case runtime(Bytes)
 }
 
 /// The arguments of a RequestVote or pre-vote request.

@@ -145,7 +145,7 @@ package struct NewLog: ~Copyable {
       group: group, uid: UID(using: &random), name: name,
       configurationIndex: source.configurationIndex,
       configuration: try member.map { try Configuration([$0]).encoded } ?? Bytes(),
-      boundary: member == nil ? nil : boundary, time: time)
+      boundary: member == nil ? nil : boundary, time: source.time)
     // A cluster's epochs are part of its entries. A standalone log starts its own.
     if member != nil { header.epochs = source.epochs }
     var writer = SnapshotWriter()

@@ -315,7 +315,7 @@ extension Node {
   /// - The core does not allow a snapshot at `index`.
   /// - The state is no more recent than the newest snapshot. As an exception, a corrupt snapshot
   ///   can be replaced by a snapshot at the same index.
-  mutating func snapshotCaptured(at index: LogIndex, firstRetained: LogIndex?) {
+  mutating func snapshotCaptured(at index: LogIndex, firstRetained: LogIndex?, time: LogTime?) {
     let newest = snapshots.newest
     guard let (position, configuration) = core.snapshotMetadata(at: index), !snapshots.isTaking,
       index > newest?.position.index ?? 0
@@ -326,7 +326,8 @@ extension Node {
       group: group, uid: UID(using: &state.random), name: name,
       configurationIndex: configuration.index,
       configuration: configuration.configuration.encoded,
-      boundary: boundary(at: index, firstRetained: firstRetained), time: clock.time(at: now))
+      boundary: boundary(at: index, firstRetained: firstRetained), time: time ?? clock.time(at: now)
+    )
     state.snapshots.begin(
       SnapshotInfo(
         position: position, configuration: configuration, uid: header.uid, bytes: 0,

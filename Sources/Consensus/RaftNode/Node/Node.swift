@@ -193,6 +193,9 @@ package struct Node: ~Copyable {
     case .removalReported(let isRemoved): state.engine.setRemoved(isRemoved)
     case .scrub: repairer.scrubAll(state)
     case .readsStalled: step(.readsStalled)
+    case .sleep: if diskFull == nil { step(.sleep) }
+    case .wake: step(.wake)
+    case .limitCache(let bytes): step(.limitCache(bytes: bytes))
     case .capacityMeasured(let bytes): didMeasure(capacity: bytes)
     case .applied(let index, let firstRetained, let lastDataIndex, let liveData):
       let growth = (liveData?.snapshotBytes ?? 0) - (retention.liveData?.snapshotBytes ?? 0)
@@ -212,11 +215,14 @@ package struct Node: ~Copyable {
       guard core.roleKind != .halted else { break }
       compact(on: .unpinned)
       takeSnapshotIfDue()
-    case .snapshotCaptured(let index, let firstRetained):
-      snapshotCaptured(at: index, firstRetained: firstRetained)
+    case .snapshotCaptured(let index, let firstRetained, let time):
+      snapshotCaptured(at: index, firstRetained: firstRetained, time: time)
     case .snapshotSaved(let uid, let result): snapshotSaved(uid, result)
     case .segmentVerified(let uid, let result): segmentVerified(uid, result)
-    case .snapshotVerified(let uid, let isValid): snapshotVerified(uid, isValid: isValid)
+    case .snapshotVerified(let uid, let isValid, let stateBytes):
+      space.stateBytes = space.stateBytes.filter { $0.key == snapshots.newest?.uid }
+      space.stateBytes[uid] = stateBytes
+      snapshotVerified(uid, isValid: isValid)
     case .snapshotRestored(let uid): snapshotRestored(uid)
     case .fileUnavailable(let uid):
       repairer.suspectSnapshot(uid, state)
@@ -439,6 +445,7 @@ extension Node {
   package var term: Term { core.term }
   /// The time to allow for an exchange with peers that includes a few consecutive writes.
   package var operationTimeout: Duration { core.operationTimeout }
+  package var isAsleep: Bool { core.isAsleep }
   package var roleKind: RoleKind { core.roleKind }
   package var hasAppliedEntryOfCurrentTerm: Bool { core.terms.term(at: applied) == term }
   /// See `RaftCore.haveAllPeersReplied(after:)`.
@@ -511,7 +518,7 @@ extension Message {
     case .proposeReply(let reply): if case .done = reply.outcome { false } else { true }
     case .preVoteReply, .voteReply, .appendReply, .chunkReply: true
     case .preVote, .vote, .append, .chunk, .timeoutNow, .read, .readReply, .propose, .repair,
-      .repairReply, .comparison:
+      .repairReply, .runtime:
       false
     }
   }

@@ -35,6 +35,9 @@ package enum NodeEvent: Sendable {
   case scrub
   /// See `Event.readsStalled`.
   case readsStalled
+  /// See the cases of `Event` with the same names.
+  case sleep, wake
+  case limitCache(bytes: Int)
   /// The periodic result of `StorageDirectory.measureCapacity`. Without it, the node notices a full
   /// disk only when a write fails.
   case capacityMeasured(Int)
@@ -58,11 +61,13 @@ package enum NodeEvent: Sendable {
   case stateMachineFailed(String)
   /// The state machine captured its state at this index. If the node needs the snapshot, it emits
   /// `saveSnapshot` in the same step.
-  case snapshotCaptured(LogIndex, firstRetained: LogIndex? = nil)
+  /// `time` is that of the entry at the index.
+  case snapshotCaptured(LogIndex, firstRetained: LogIndex? = nil, time: LogTime? = nil)
   /// A `saveSnapshot` effect finished. The result is the size of the synced file in bytes.
   case snapshotSaved(UID, Result<Int, any Error>)
   /// A `verifySnapshot` effect finished. `isValid` is `nil` after a transient error.
-  case snapshotVerified(UID, isValid: Bool?)
+  /// `stateBytes` is the uncompressed size of a valid one.
+  case snapshotVerified(UID, isValid: Bool?, stateBytes: Int = 0)
   /// A `verifySegment` effect finished. The segment is `nil` if the file does not match the
   /// sender's description.
   indirect case segmentVerified(UID, Result<VerifiedSegment?, LogError>)

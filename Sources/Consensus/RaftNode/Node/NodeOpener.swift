@@ -123,7 +123,9 @@ package struct OpenedNode: ~Copyable {
     let state = NodeState(
       core: core, engine: engine, entryCache: cache, snapshots: store, applied: applied,
       random: SplitMix64(seed: nodeSeed))
-    return Node(state, repairer: repairer, options: options, at: now)
+    var node = Node(state, repairer: repairer, options: options, at: now)
+    if let snapshot { node.space.stateBytes[snapshot.info.uid] = snapshot.stateBytes }
+    return node
   }
 
   /// The amount of the log that a node scrubs right after it starts.

@@ -46,6 +46,9 @@ package struct SnapshotFile: Sendable {
     info = try SnapshotInfo(content.header, bytes: content.fileBytes)
   }
 
+  /// The uncompressed size of the state.
+  package var stateBytes: Int { content.footer.stateBytes }
+
   /// A new reader for the serialized state, positioned at the first block.
   package var stateReader: SnapshotStateReader { content.state }
 

@@ -232,13 +232,20 @@ struct FileReceiver: ~Copyable {
 
   mutating func cancelInstallation() { installation = .idle }
 
-  /// Cancels the installation if its request to reset the log is among the failed requests.
+  /// Cancels the installation if its request to reset the log is the first failed request. A
+  /// reset that was only queued behind that is repeated, because it frees the space.
   ///
   /// - Returns: The snapshot whose installation was cancelled, or `nil` if nothing was cancelled.
-  mutating func cancelInstallation(ifAffectedBy failure: FailedRequests) -> SnapshotInfo? {
+  mutating func cancelInstallation(ifAffectedBy failure: FailedRequests, _ node: inout NodeState)
+    -> SnapshotInfo?
+  {
     guard case .resettingLog(let info, let reset) = installation,
       failure.tickets.contains(where: { $0.contains(reset) })
     else { return nil }
+    if failure.tickets.contains(where: { $0.lowerBound < reset }) {
+      install(info, &node)
+      return nil
+    }
     installation = .idle
     return info
   }

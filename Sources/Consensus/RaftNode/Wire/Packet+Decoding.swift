@@ -54,7 +54,7 @@ extension Packet {
     case .repairReply:
       batches = try Self.batches(attachment, group)
       message = .repairReply(try reader.repairReply())
-    case .comparison: message = .comparison(try reader.remainder())
+    case .runtime: message = .runtime(try reader.remainder())
     }
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "trailing bytes after the message fields", at: end)

@@ -119,9 +119,9 @@ extension ByteWriter {
       u64(reply.term)
       u8(reply.mayHaveLostEntries ? 1 : 0)
       return .repairReply
-    case .comparison(let contents):
+    case .runtime(let contents):
       bytes(contents.span)
-      return .comparison
+      return .runtime
     }
   }
 

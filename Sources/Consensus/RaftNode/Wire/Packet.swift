@@ -48,7 +48,7 @@ package import Raft
 ///     14 repair          first index, last index, partial batch flag
 ///     15 repair reply    first index, compacted index, term, loss flag             batches
 ///     16 segment         segment, offset, epoch, first contact index, u32 CRC32C   chunk
-///     17 comparison      see `ComparisonMessage`
+///     17 runtime         see `ComparisonMessage` and `HostLink`
 ///
 /// The compound fields are:
 ///
@@ -119,7 +119,7 @@ enum PacketKind: UInt8 {
   case repair = 14
   case repairReply = 15
   case segment = 16
-  case comparison = 17
+  case runtime = 17
 }
 
 /// The wire codes for the outcome of a forwarded proposal.

@@ -35,6 +35,8 @@ package final class Applier: @unchecked Sendable {
   /// Nil after a failure or a shutdown.
   private var state: (any ReplicaState)?
   private var applied: LogIndex = 0
+  /// The time of the entry at `applied`, unless a database had applied it before the node started.
+  private(set) var appliedTime: LogTime?
   private var proposers: [LogIndex: AnyProposalWaiter] = [:]
   /// The highest index for which a proposer has been registered. Entries after this index have no
   /// proposer, so they are applied without a lookup in `proposers`.
@@ -124,6 +126,7 @@ package final class Applier: @unchecked Sendable {
     throws -> Bool
   {
     precondition(stored.indices.lowerBound <= applied + 1, "entries must be applied without gaps")
+    appliedTime = stored.batch.header.lastTime
     if lastAwaitedIndex <= applied, try state.applyWithoutPayloads(stored) {
       applied = stored.indices.upperBound
       return true
@@ -145,7 +148,7 @@ package final class Applier: @unchecked Sendable {
         throw StateError(description: "cannot apply entry \(index): \(error)")
       }
       if isTimeUp() {
-        applied = index
+        (applied, appliedTime) = (index, entry.time)
         return false
       }
     }
@@ -212,6 +215,7 @@ package final class Applier: @unchecked Sendable {
 
   package func restore(_ snapshot: SnapshotFile) throws {
     let index = snapshot.info.position.index
+    if index >= applied { appliedTime = snapshot.info.time }
     // Ignore a snapshot that is not ahead of the state machine. This can happen if the node
     // requested the snapshot because an entry was unreadable, but has since been able to apply that
     // entry.

@@ -122,6 +122,9 @@ final class CommitSubscriptions: @unchecked Sendable {
     }
   }
 
+  /// Whether a request depends on `expireRequests`.
+  var hasDeadlines: Bool { awaitingCommit.contains { $0.deadline != nil && $0.reply.isPending } }
+
   /// Fails the waiting requests whose deadline has passed. Call this periodically.
   func expireRequests(at now: Duration) {
     for request in awaitingCommit where request.isOverdue(at: now) {

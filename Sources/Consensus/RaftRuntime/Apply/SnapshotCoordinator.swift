@@ -53,18 +53,21 @@ final class SnapshotCoordinator: @unchecked Sendable {
   private func start() {
     current = Attempt(replies: exchange(&queued, with: []))
     io.run(on: .stateMachine) { [applier] _ in
-      Result { try applier.capture() }
+      (Result { try applier.capture() }, applier.appliedTime)
     } then: { [self] in
-      captureCompleted($0)
+      captureCompleted($0, time: $1)
     }
   }
 
-  private func captureCompleted(_ result: Result<(AppliedState, StateCapture), any Error>) {
+  private func captureCompleted(
+    _ result: Result<(AppliedState, StateCapture), any Error>, time: LogTime?
+  ) {
     switch result {
     case .success(let (applied, state)):
       current?.index = applied.index
       capture = (state, applied.epochs ?? EpochHistory())
-      context.step(.snapshotCaptured(applied.index, firstRetained: applied.firstRetained))
+      context.step(
+        .snapshotCaptured(applied.index, firstRetained: applied.firstRetained, time: time))
       // If the node needs the captured state, the step above has already called `save`. Otherwise,
       // for example if an existing snapshot is at least as recent, discard the state.
       capture = nil

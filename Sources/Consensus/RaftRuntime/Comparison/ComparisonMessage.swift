@@ -16,7 +16,7 @@ package enum DigestAnswer: Hashable, Sendable {
   var isPending: Bool { if case .pending = self { true } else { false } }
 }
 
-/// The contents of `Message.comparison`: a type (u8), two integers (u64 each) and a remainder.
+/// The contents of `Message.runtime`: a type (u8), two integers (u64 each) and a remainder.
 package enum ComparisonMessage: Hashable, Sendable {
   /// Announces the comparison `id`, or asks about it. `index` is 0 until its entry is committed.
   case request(id: UInt64, index: LogIndex)

@@ -62,7 +62,7 @@ final class VersionCoordinator: @unchecked Sendable {
       return
     }
     let status = peers.status(of: member)
-    host.execute(at: host.now + status.electionTimeout) { [self] in check() }
+    context.repeatTask(after: status.electionTimeout) { [self] in check() }
     let previous = lastCheck.take()
     guard let current = versionForNewMembers(member), let version = status.commonVersion,
       version > current
@@ -87,7 +87,7 @@ final class VersionCoordinator: @unchecked Sendable {
 
 extension Status {
   /// The highest version that all members support, or nil if one of them has not reported.
-  fileprivate var commonVersion: Int? {
+  var commonVersion: Int? {
     let versions = members.compactMap { supportedVersions[$0.id] }
     return versions.count == members.count ? versions.min() : nil
   }

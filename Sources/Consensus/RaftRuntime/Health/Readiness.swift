@@ -50,12 +50,12 @@ public struct Readiness: Hashable, Sendable, CustomStringConvertible {
 }
 
 extension Readiness {
-  static let ready = Readiness(nil, "ready")
+  package static let ready = Readiness(nil, "ready")
   package static let starting = Readiness(
     .starting,
     "the node is recovering its log or forming its cluster; a new cluster forms only when all "
       + "initial members are running")
   package static let shuttingDown = Readiness(.shuttingDown, "the node was asked to stop")
-  static let removed = Readiness(
+  package static let removed = Readiness(
     .removed, "this node was removed from the cluster; use another node, and stop this one")
 }

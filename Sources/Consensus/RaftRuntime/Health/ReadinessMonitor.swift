@@ -24,6 +24,7 @@ final class ReadinessMonitor: @unchecked Sendable {
   private let proposals: ProposalPipeline
   private let peers: PeerManager
   private let stallTimeout: Duration
+  private let isHosted: Bool
   private let publishedOutage = Mutex<Outage?>(nil)
 
   /// The time for which the node has been observed. It omits pauses of the process, during which
@@ -56,7 +57,7 @@ final class ReadinessMonitor: @unchecked Sendable {
     self.applier = applier
     self.proposals = proposals
     self.peers = peers
-    stallTimeout = options.stallTimeout
+    (stallTimeout, isHosted) = (options.stallTimeout, host is any SharedHost)
   }
 
   /// The outage as of the latest `update`, if there is one. Thread-safe.
@@ -86,7 +87,16 @@ final class ReadinessMonitor: @unchecked Sendable {
   private var isCommitStalled: Bool { commit.stalledFor > max(stallLimit * 2, grace) }
   private var isUnconfirmed: Bool { clock - (confirmedAt ?? .zero) > grace }
 
+  /// Whether the node is not ready, and has failed the requests that waited for a leader.
+  var hasReportedOutage: Bool { confirmedAt == nil || isUnconfirmed }
+
   // MARK: Observing
+
+  /// Records that a leader with a quorum has gone to sleep at `index`, which replaces a probe.
+  func leaderDidSleep(at index: LogIndex) {
+    confirmedAt = clock
+    readIndices = [(index, clock)]
+  }
 
   /// Observes the node and returns its readiness.
   func update(_ member: OpenMember, context: some NodeContext) -> Readiness {
@@ -116,7 +126,7 @@ final class ReadinessMonitor: @unchecked Sendable {
 
   private func probeIfDue(context: some NodeContext) {
     guard !isProbing, context.stage.isActiveMember,
-      !isCurrent || clock - (confirmedAt ?? .zero) >= Self.probeInterval
+      !isCurrent || clock - (confirmedAt ?? .zero) >= (isHosted ? grace / 3 : Self.probeInterval)
     else { return }
     isProbing = true
     proposals.requestReadIndex(context: context) { [self] result in

@@ -19,6 +19,12 @@ protocol NodeContext: AnyObject, Sendable {
   /// stage is `member`.
   func step(_ event: consuming NodeEvent)
 
+  /// Runs a periodic task after `delay`. If the node sleeps by then, the task waits until it wakes, or
+  /// until the time that `deadline` returns.
+  func repeatTask(
+    after delay: Duration, deadline: @escaping @Sendable () -> Duration?,
+    _ task: @escaping @Sendable () -> Void)
+
   /// Appends an entry that changes nothing, if this node leads. A failure is ignored.
   func proposeTick()
 
@@ -27,4 +33,10 @@ protocol NodeContext: AnyObject, Sendable {
 
   /// Stops the node immediately and fails all pending requests. Only the first call has an effect.
   func finish(_ error: (any Error)?)
+}
+
+extension NodeContext {
+  func repeatTask(after delay: Duration, _ task: @escaping @Sendable () -> Void) {
+    repeatTask(after: delay, deadline: { nil }, task)
+  }
 }

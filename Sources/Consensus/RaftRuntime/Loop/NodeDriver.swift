@@ -29,6 +29,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
 
   private let options: ReplicatedLogOptions
   private let host: any NodeHost
+  private let sharedHost: (any SharedHost)?
   private let applier: Applier
   let io: NodeIO
   let peers: PeerManager
@@ -65,7 +66,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     onStop: @escaping @Sendable ((any Error)?) -> Void
   ) {
     self.options = options
-    self.host = host
+    (self.host, sharedHost) = (host, host as? any SharedHost)
     self.applier = applier
     self.leadership = leadership
     self.onStop = onStop
@@ -139,17 +140,58 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
 
   private func run(_ member: OpenMember) {
     stage = .member(member)
+    member.sleep = sharedHost.map { SleepCoordinator(host: $0, driver: self) }
     member.versions.start(member)
     member.openingPayload = member.openingEntries.noopPayload(of: applier.kind)
     member.holdWriter(fromBatchBytes: 2 * min(options.node.raft.messageBytesMax, 1 << 20))
     member.archiver?.start(member)
-    reporter.started(member.node, at: options.localAddress)
-    leadership.publish(Leadership(term: member.node.term))
+    reporter.started(member.node, at: sharedHost == nil ? options.localAddress : nil)
+    publish(Leadership(term: member.node.term))
     peers.becameMember(member)
     runPeriodicTasks()
     step(.deadline)
     watchReadiness()
-    measureCapacity()
+    if sharedHost == nil { measureCapacity() } else { renewGrant() }
+  }
+
+  private func publish(_ value: Leadership) {
+    leadership.publish(value)
+    sharedHost?.nodeDidChange(value)
+  }
+
+  /// The factor by which periodic tasks are rarer, because thousands of groups can be awake.
+  private var slowdown: Int { sharedHost == nil ? 1 : 4 }
+
+  func repeatTask(
+    after delay: Duration, deadline: @escaping @Sendable () -> Duration?,
+    _ task: @escaping @Sendable () -> Void
+  ) {
+    host.execute(at: host.now + delay) { [self] in
+      let isHeld = stage.member?.sleep?.holds(until: deadline()) { [self] in
+        repeatTask(after: min(delay, .milliseconds(100)), deadline: deadline, task)
+      }
+      if isHeld != true { task() }
+    }
+  }
+
+  /// Whether a request waits for a leader or a timeout.
+  var hasRequests: Bool {
+    proposals.hasPendingProposals || !retries.isEmpty || subscriptions.hasDeadlines
+      || monitor.isStateMachineStalled || monitor.isReaderStalled || isStopping
+  }
+
+  private func renewGrant(after previous: Int = 0) {
+    guard let member = stage.member, let sharedHost else { return }
+    let used = member.node.fileBytes
+    let grant = sharedHost.grant(usedBytes: used, liveBytes: member.node.budget.liveBytes)
+    step(.limitCache(bytes: grant.cache))
+    step(.capacityMeasured(grant.disk))
+    // Another group can free the space that this one lacks.
+    let retry = member.node.isLowOnSpace ? host.now + .seconds(2) : nil
+    repeatTask(
+      after: ReadinessMonitor.interval * (used == previous ? slowdown : 1),
+      deadline: { [self] in stage.member?.node.fileBytes == used ? retry : .zero }
+    ) { [self] in renewGrant(after: used) }
   }
 
   /// Measures the disk periodically, because other processes can fill it or delete the log at any
@@ -191,7 +233,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     member.applyScheduler.expireWaiters(waitingSince: now - options.node.raft.electionTimeoutMax)
     subscriptions.expireRequests(at: now)
     member.digester.expireJobs(requestedBy: now - ComparisonCoordinator.silenceTimeout)
-    host.execute(at: now + .seconds(1)) { [self] in runPeriodicTasks() }
+    repeatTask(after: .seconds(slowdown)) { [self] in runPeriodicTasks() }
   }
 
   // MARK: Readiness
@@ -207,7 +249,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       proposals.abandonWrites(proposedBy: host.now - options.stallTimeout * 2, context: self)
     }
     if !isShutdownAnnounced { declineLeadershipIfStalled(member) }
-    host.execute(at: host.now + ReadinessMonitor.interval) { [self] in watchReadiness() }
+    repeatTask(after: ReadinessMonitor.interval * slowdown) { [self] in watchReadiness() }
   }
 
   /// Clients follow the leader, so it must not be a node that cannot read or apply its log. The core
@@ -296,13 +338,14 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     }
     if let index = leaderReadyIndex, member.node.applied >= index {
       leaderReadyIndex = nil
-      leadership.publish(Leadership(term: member.node.term, leader: options.id, isLeader: true))
+      publish(Leadership(term: member.node.term, leader: options.id, isLeader: true))
     }
     subscriptions.resumeSubscribers(of: member, context: self)
     indexWaiters.resume(for: member)
     // A stopping node can still be elected, or be chosen by a leader that has not heard the news.
     if isShutdownAnnounced, member.node.roleKind == .leader { handOver() }
     proposals.proposeReadyBatches(context: self)
+    member.sleep?.update(member)
     host.flush()
     scheduleDeadline(member)
   }
@@ -314,7 +357,9 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
         step(.deadline)
       }
     }
-    guard let deadline = member.node.deadline, member.timer.arm(for: deadline) else { return }
+    guard let deadline = member.node.deadline, member.sleep?.setsAlarm(for: deadline) != true,
+      member.timer.arm(for: deadline)
+    else { return }
     host.execute(at: deadline) { [self] in
       stage.member?.timer.fired(for: deadline)
       step(.deadline)
@@ -350,7 +395,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     case .protocolViolation(_, let violation): peers.rejectCurrentPacket(violation)
     case .roleChanged(let role, let term, let leader):
       leaderReadyIndex = role == .leader ? member.node.lastPosition.index : nil
-      leadership.publish(Leadership(term: term, leader: leader))
+      publish(Leadership(term: term, leader: leader))
       if role == .leader { triedSuccessors = [] }
       if leader != nil { retries.wake() }
       peers.leaderChanged(to: leader)
@@ -553,6 +598,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     indexWaiters.shutdown()
     if let member = previous.member {
       member.isStopped = true
+      member.sleep.take()?.resumeTasks()
       member.snapshots.shutdown()
       member.scrubs.shutdown()
       member.comparisons.shutdown()

@@ -71,6 +71,15 @@ final class NodeIO: Sendable {
     for cache in [applyBatchCache, readerBatchCache] { cache.clear() }
   }
 
+  /// Closes the files of one lane, which must be the caller's. They are opened again when needed.
+  func closeFiles(of lane: HostLane) {
+    for disk in NodeLane.allCases where HostLane(disk) == lane {
+      diskLanes[disk.rawValue].closeFiles()
+    }
+    if lane == .reader { readerBatchCache.clear() }
+    if lane == .stateMachine { applyBatchCache.clear() }
+  }
+
   // MARK: Effects
 
   func execute(_ job: DiskJob, on lane: NodeLane, context: some NodeContext) {
@@ -127,9 +136,10 @@ final class NodeIO: Sendable {
 
   func verifySnapshot(_ file: String, _ info: SnapshotInfo, group: UID, context: some NodeContext) {
     run(on: file == SnapshotWriter.temporaryFileName ? .capture : .reader) { directory in
-      SnapshotFile.isValid(info, file, group: group, in: directory)
+      let bytes = try? SnapshotFile(file, group: group, in: directory).stateBytes
+      return (SnapshotFile.isValid(info, file, group: group, in: directory), bytes ?? 0)
     } then: {
-      context.step(.snapshotVerified(info.uid, isValid: $0))
+      context.step(.snapshotVerified(info.uid, isValid: $0, stateBytes: $1))
     }
   }
 

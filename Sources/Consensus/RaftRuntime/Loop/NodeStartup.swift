@@ -66,10 +66,13 @@ final class NodeStartup: @unchecked Sendable {
       if case .bootstrapping(let file) = stored { try checkInitialState(file) }
       return stored
     } then: { [self] stored in
-      switch stored {
-      case .member(let group): open(group)
-      case .bootstrapping(let file):
+      switch (stored, options.origin) {
+      case (.member, .known(let group, _)?), (.member(let group), _): open(group)
+      case (.bootstrapping(let file), nil):
         if options.join.isEmpty { bootstrap(file) } else { findCluster(file) }
+      case (.bootstrapping(let file), .known(let group, _)?):
+        if let members = founders(with: file) { found(members, file) } else { join(group, file) }
+      case (.bootstrapping, .unknown?): fail(.halted, "the log in \(options.path) was deleted")
       }
     }
   }
@@ -159,7 +162,6 @@ final class NodeStartup: @unchecked Sendable {
   private func execute(_ effects: [ClusterBootstrap.Effect]) {
     for effect in effects {
       guard case .bootstrapping(let bootstrap, let file) = state else { return }
-      let seed = host.nextRandom()
       switch effect {
       case .save(let members):
         let agreed = BootstrapFile(incarnation: file.incarnation, initialConfiguration: members)
@@ -170,18 +172,29 @@ final class NodeStartup: @unchecked Sendable {
           advanceBootstrap { $0.didSave() }
         }
       case .announce: host.announce()
-      case .complete(let members):
-        let group = UID(initialConfiguration: members)
-        reporter.bootstrapped(group)
-        state = .opening
-        withDirectory(on: .stateMachine) { [self] in
-          try found(members, file, in: $0, seed: seed)
-        } then: { [self] in
-          open(group)
-        }
+      case .complete(let members): found(members, file)
       case .fail(let error): fail(.bootstrapFailed, error.message)
       }
     }
+  }
+
+  private func found(_ members: Configuration, _ file: BootstrapFile) {
+    let (group, seed) = (UID(initialConfiguration: members), host.nextRandom())
+    reporter.bootstrapped(group)
+    state = .opening
+    withDirectory(on: .stateMachine) { [self] in
+      try found(members, file, in: $0, seed: seed)
+    } then: { [self] in
+      open(group)
+    }
+  }
+
+  /// Returns the founders in `options.origin`, if this directory is one of them.
+  private func founders(with file: BootstrapFile) -> Configuration? {
+    guard case .known(_, let founders)? = options.origin,
+      founders.contains(where: { $0.id == options.id && $0.incarnation == file.incarnation })
+    else { return nil }
+    return try? Configuration(founders)
   }
 
   // MARK: The initial state
@@ -191,11 +204,12 @@ final class NodeStartup: @unchecked Sendable {
   /// Refuses a state that only a sole founder can replicate. The node has not agreed to a cluster
   /// or joined one yet, so it can still be started again as a sole founder.
   private func checkInitialState(_ file: BootstrapFile) throws {
-    let founderCount = file.initialConfiguration?.members.count ?? options.peers.count
-    guard !options.join.isEmpty || founderCount > 1 else { return }
+    let founders = founders(with: file) ?? file.initialConfiguration
+    let isJoining = !options.join.isEmpty || options.origin != nil && founders == nil
+    guard isJoining || founders?.members.count ?? options.peers.count > 1 else { return }
     try handlingInitialState {
       try applier.requireNoData()
-      if options.join.isEmpty { _ = try applier.firstEntries(entryBytesMax: entryBytesMax) }
+      if !isJoining { _ = try applier.firstEntries(entryBytesMax: entryBytesMax) }
     }
   }
 
@@ -268,6 +282,10 @@ final class NodeStartup: @unchecked Sendable {
     guard case .joining(let file) = state else { return }
     guard peer.isBootstrapped, let group = peer.group else { throw .notBootstrapped(peer.id) }
     host.stopProbe()
+    join(group, file)
+  }
+
+  private func join(_ group: UID, _ file: BootstrapFile) {
     state = .opening
     let seed = host.nextRandom()
     withDirectory { [options, reporter] in

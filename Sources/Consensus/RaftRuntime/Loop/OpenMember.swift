@@ -30,6 +30,8 @@ final class OpenMember: @unchecked Sendable {
   let digester: ReplicaDigester
   let versions: VersionCoordinator
   let archiver: Archiver?
+  /// Set if the node runs on a `SharedHost`.
+  var sleep: SleepCoordinator?
   /// The control entries that become `Node.openingPayload` when the node starts to run.
   var openingEntries: [ControlEntry] = []
   var scrubs = ScrubRequests()

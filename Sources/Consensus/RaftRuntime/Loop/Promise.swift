@@ -33,8 +33,8 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
   /// Creates a promise that calls `onCompletion` on the thread that completes it.
   init(onCompletion: @escaping @Sendable (Outcome) -> Void) { self.onCompletion = onCompletion }
 
-  func succeed(_ value: Value) { complete(.success(value)) }
-  func fail(_ error: Failure) { complete(.failure(error)) }
+  package func succeed(_ value: Value) { complete(.success(value)) }
+  package func fail(_ error: Failure) { complete(.failure(error)) }
 
   package func complete(_ outcome: Outcome) {
     let waiters = state.withLock { state -> (first: Waiter?, others: [Waiter])? in
@@ -66,6 +66,16 @@ package final class Promise<Value: Sendable, Failure: Error>: Sendable {
       await wait(as: id)
     } onCancel: {
       cancelWaiter(id)
+    }
+  }
+
+  /// Waits for the result, for cancellation, or until `timeout` has passed on the real clock.
+  package func wait(atMost timeout: Duration) async {
+    await withTaskGroup { group in
+      group.addTask { [self] in _ = await resultUnlessCancelled() }
+      group.addTask { try? await Task.sleep(for: timeout) }
+      await group.next()
+      group.cancelAll()
     }
   }
 

@@ -38,6 +38,8 @@ final class RetryQueue: @unchecked Sendable {
   /// Shortens the pause to one interval, because the requests may succeed now.
   func wake() { isWoken = true }
 
+  var isEmpty: Bool { requests.isEmpty }
+
   func shutdown() {
     isShutDown = true
     while let resume = requests.popFirst() { resume() }

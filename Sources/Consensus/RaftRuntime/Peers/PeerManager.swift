@@ -184,7 +184,7 @@ final class PeerManager: @unchecked Sendable {
       host.execute { [self] in member?.receive(message, from: recipient) }
     } else {
       _ = host.send(
-        Packet(Envelope(from: localID, to: recipient, term: 0, .comparison(message.encoded))))
+        Packet(Envelope(from: localID, to: recipient, term: 0, .runtime(message.encoded))))
       host.flush()
     }
   }
@@ -370,7 +370,7 @@ extension PeerManager: PeerDelegate {
         acknowledged = min(index, member.node.lastPosition.index)
       }
       registry.recordTerm(min(envelope.term, term), acknowledging: acknowledged, from: incarnation)
-      if case .comparison(let contents) = envelope.message {
+      if case .runtime(let contents) = envelope.message {
         try receive(contents, from: PeerIdentity(id: envelope.from, incarnation: incarnation))
       }
     }

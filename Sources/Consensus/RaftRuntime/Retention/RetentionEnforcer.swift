@@ -49,10 +49,15 @@ final class RetentionEnforcer: @unchecked Sendable {
     scheduleCheck()
   }
 
+  /// The time at which a sleeping leader must check again.
+  private var nextExpiry: Duration? {
+    state.policy.age != nil && state.startIndex <= state.lastIndex ? nextSearch : nil
+  }
+
   private func scheduleCheck() {
     guard state.hasLimit, !isScheduled else { return }
     isScheduled = true
-    host.execute(at: host.now + Self.interval) { [self] in
+    context.repeatTask(after: Self.interval, deadline: { [self] in nextExpiry }) { [self] in
       isScheduled = false
       guard let member = context.stage.member, member.node.roleKind == .leader else { return }
       if member.node.applied >= awaitedIndex { check(member) }

@@ -43,6 +43,7 @@ extension NodeEvent {
     case .filesScrubbed: "filesScrubbed"
     case .scrub: "scrub"
     case .readsStalled: "readsStalled"
+    case .sleep, .wake, .limitCache: "\(self)"
     case .capacityMeasured: "capacityMeasured"
     case .cleanerBlocked: "cleanerBlocked"
     case .captureFailed: "captureFailed"

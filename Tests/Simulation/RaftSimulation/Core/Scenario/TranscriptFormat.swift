@@ -32,6 +32,7 @@ extension Event {
     case .fileTransferFailed: "file transfer failed"
     case .partlyDurable(let index): "durable through \(index)"
     case .readsStalled: "reads stalled"
+    case .sleep, .wake, .limitCache: "\(self)"
     case .rolledBack: "rolled back"
     case .snapshotCorrupt: "snapshot corrupt"
     case .fileUnavailable: "file unavailable"
@@ -205,7 +206,7 @@ extension Message {
     case .proposeReply(let reply): "request \(reply.id.rawValue) \(reply.outcome.transcriptText)"
     case .repair(let request): "repair request \(request.first)-\(request.last)"
     case .repairReply(let reply): "repair reply \(reply.first)"
-    case .comparison: "comparison"
+    case .runtime: "runtime"
     }
   }
 }

@@ -1,0 +1,35 @@
+package import LogFormat
+package import Raft
+
+/// A `NodeHost` that shares its resources with other groups, and detects failures for a node that
+/// sleeps. All calls are on the node's event loop.
+package protocol SharedHost: NodeHost {
+  /// How long a group stays awake without new entries, or nil if it never sleeps.
+  var idleTimeout: Duration? { get }
+  /// Returns whether packets reach the peer's replica. If that ends, the host reports it.
+  func isConnected(to peer: NodeID) -> Bool
+  /// Sends a notice, in order with the packets.
+  func send(_ notice: SleepNotice, to peer: NodeID)
+  func nodeDidChange(isAsleep: Bool)
+  func nodeDidChange(_ leadership: Leadership)
+  /// Calls `NodeHandle.alarmDidFire` soon after the earliest time that was set since its last call.
+  func setAlarm(at time: Duration)
+  /// Returns the node's share of the disk and of the memory for cached entries, in bytes.
+  func grant(usedBytes: Int, liveBytes: Int) -> (disk: Int, cache: Int)
+}
+
+/// What the replicas of a group tell each other about sleep.
+package enum SleepNotice: Sendable {
+  /// The leader has stopped its heartbeats. Its log is committed, and ends at this position.
+  case asleep(LogPosition)
+  /// A follower needs heartbeats.
+  case awake
+}
+
+/// The origin of a group that its hosts have agreed on, which replaces `ClusterBootstrap`.
+package enum GroupOrigin: Sendable {
+  /// The data directory must already have a log.
+  case unknown
+  /// A new directory founds the group if `founders` lists its incarnation, and otherwise joins it.
+  case known(UID, founders: [Member])
+}
