@@ -125,7 +125,8 @@ let package = Package(
       forTLS("NIOSSL", in: "swift-nio-ssl"), forTLS("NIOTLS", in: "swift-nio"), system),
     module(
       "Sources/Consensus/RaftLog", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
-      "LogStorage", "Raft", "RaftNode", "RaftRuntime", "RaftTransport", metrics, logging,
+      "LogStorage", "Raft", "RaftNode", "RaftRuntime", "RaftTransport", metrics,
+      collections("DequeModule"), logging,
       nio("NIOCore"), lifecycle, system, tracing),
 
     module("Sources/Server/RESPCodec", "LogBuffers"),

@@ -173,7 +173,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   }
 
   /// Waits until the node has stopped, and throws the reason if it has failed.
-  private func releaseResources() async throws {
+  final func releaseResources() async throws {
     let result = await termination.result()
     await runtime.load()?.shutdown()
     lifecycle.withLock { $0.lock.take()?.release() }
@@ -246,12 +246,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   /// Waits for `run()`. A service group starts its services concurrently, in any order.
   private func waitUntilRunning() async throws(ReplicatedLogError) -> NodeHandle {
     let timeout = configuration.clampedTimeout
-    await withTaskGroup { [preparation] group in
-      group.addTask { _ = await preparation.resultUnlessCancelled() }
-      group.addTask { try? await Task.sleep(for: timeout) }
-      await group.next()
-      group.cancelAll()
-    }
+    await preparation.wait(atMost: timeout)
     if Task.isCancelled { throw .cancelledBeforeStart }
     if let runtime = runtime.load() { return runtime }
     if outcome != nil { throw .stopped }

@@ -89,6 +89,9 @@ public struct NodeConfiguration: Sendable {
   public var metrics: any MetricsFactory = MetricsSystem.factory
   /// The swift-distributed-tracing backend that receives a span for each request.
   public var tracer: any Tracer = InstrumentationSystem.tracer
+  /// The group of a node that a `GroupHost` runs, or `nil`.
+  public internal(set) var group: GroupIdentity?
+  var origin: GroupOrigin?
   package var outputObserver: OutputObserver?
 
   /// Creates a configuration with the default options and the global logging, metrics and tracing
@@ -155,7 +158,7 @@ public struct NodeConfiguration: Sendable {
     }
     result.node = options
     result.node.clusterName = try clusterName.map(ClusterName.init(validating:))
-    result.archive = archive
+    (result.archive, result.origin) = (archive, origin)
     result.leaderTimeout = clampedTimeout
     result.stallTimeout = min(stallTimeout, .seconds(Int32.max))
     return result

@@ -213,6 +213,7 @@ public final class POSIXDirectory: StorageDirectory {
   public func lock() throws(StorageError) -> any DirectoryLock {
     let lock = POSIXLock()
     try lockDirectory(for: lock)
+    if isLockedByHost { throw StorageError(.lock, path: path, errno: .wouldBlock) }
     let fullPath = "\(path)/\(POSIXLock.name)"
     let file = try retrying(.lock, fullPath) {
       unsafe openat(
@@ -228,7 +229,24 @@ public final class POSIXDirectory: StorageDirectory {
   /// Excludes writers without appearing as one, because readers trust a writer to finish a torn tail.
   package func lockOutWriters() throws(StorageError) -> any DirectoryLock {
     let directoryLock = POSIXLock()
-    return try lockDirectory(for: directoryLock) ? directoryLock : lock()
+    guard try lockDirectory(for: directoryLock) else { return try lock() }
+    if isLockedByHost { throw StorageError(.lock, path: path, errno: .wouldBlock) }
+    return directoryLock
+  }
+
+  /// The file that marks the directory of a host of many groups.
+  package static let hostFileName = "HOST"
+
+  /// Whether this is a group of a running host. Its lock covers all groups, which need no descriptor.
+  private var isLockedByHost: Bool {
+    unsafe faccessat(descriptor, "../\(Self.hostFileName)", F_OK, 0) == 0
+      && isLocked("../\(POSIXLock.name)")
+  }
+
+  /// Throws if a process locked this group before its host started.
+  package func requireNoOwnLock() throws(StorageError) {
+    try lockDirectory(for: POSIXLock())
+    if isLocked(POSIXLock.name) { throw StorageError(.lock, path: path, errno: .wouldBlock) }
   }
 
   /// Returns whether the file system can lock directories.
@@ -255,12 +273,13 @@ public final class POSIXDirectory: StorageDirectory {
   }
 
   /// Returns whether a writer has locked the `LOCK` file, or false if that cannot be determined.
-  public func isLocked() throws(StorageError) -> Bool {
+  public func isLocked() throws(StorageError) -> Bool { isLocked(POSIXLock.name) || isLockedByHost }
+
+  private func isLocked(_ name: String) -> Bool {
     let file: Int32
     do {
-      file = try retrying(.lock, "\(path)/\(POSIXLock.name)") {
-        unsafe openat(
-          descriptor, POSIXLock.name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK)
+      file = try retrying(.lock, "\(path)/\(name)") {
+        unsafe openat(descriptor, name, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK)
       }
     } catch {
       // No writer can hold a `LOCK` that is missing or is not a regular file. If access is denied,

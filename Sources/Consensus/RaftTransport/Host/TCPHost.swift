@@ -63,12 +63,14 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   ///   - bindPolicy: Restricts the listen addresses, or nil to allow all.
   ///   - node: The ID with which the host's metrics are labeled.
   ///   - metrics: Receives the expiry times of the certificates.
+  ///   - lanes: The lanes whose threads start now. The others start on first use.
   /// - Throws: `NodeError` if the certificates or the group cannot be used, or if a lane's thread
   ///   cannot be started.
   package init(
     logger: Logger, certificates: Certificates? = nil, eventLoopGroup: (any EventLoopGroup)? = nil,
     bindPolicy: (any BindPolicy)? = nil, node: NodeID = 1,
-    metrics: any MetricsFactory = NOOPMetricsHandler.instance
+    metrics: any MetricsFactory = NOOPMetricsHandler.instance,
+    lanes: [HostLane] = HostLane.essential
   ) throws {
     self.bindPolicy = bindPolicy
     shared = try eventLoopGroup.map { try SharedEventLoop(in: $0) }
@@ -80,7 +82,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     self.tls = tls
     var workers: [HostLane: Worker] = [:]
     do throws(Errno) {
-      for lane in HostLane.essential { workers[lane] = try Worker() }
+      for lane in lanes { workers[lane] = try Worker() }
     } catch {
       for worker in workers.values { worker.stop() }
       tls?.stop()
@@ -160,7 +162,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
     tls?.stop()
     // Drain the event loop first, because its remaining tasks may submit work to the lanes.
     if let shared { await shared.close() } else { try? await loop.submit {}.get() }
-    for lane in HostLane.essential { await workers[lane]!.shutdown() }
+    for lane in HostLane.essential { await workers[lane]?.shutdown() }
     // A digest may be reading a database that the application closes next.
     await optionalWorkers.withLock { $0.removeValue(forKey: .digest) }?.shutdown()
     // Do not wait for the store, which may never respond, or for a read without a client.

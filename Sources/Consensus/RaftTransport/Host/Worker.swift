@@ -1,14 +1,14 @@
 import LogIO
 import LogStorage
 import Synchronization
-import SystemPackage
+package import SystemPackage
 
 /// Wraps a closure to avoid the reabstraction thunk that Swift allocates for a closure stored
 /// directly in an array.
 struct WorkItem { let run: @Sendable () -> Void }
 
 /// A thread that runs blocking work serially, in submission order, to keep it off the event loop.
-final class Worker: Sendable {
+package final class Worker: Sendable {
   private struct Queue {
     var work: [WorkItem] = []
     var isStopped = false
@@ -25,13 +25,13 @@ final class Worker: Sendable {
   }
 
   /// Starts the thread, or throws the error from `pthread_create`.
-  init() throws(Errno) {
+  package init() throws(Errno) {
     // The thread retains the worker until it exits.
     _ = try BlockingThread { [self] in run() }
   }
 
   /// Queues work. Returns false, and discards the work, if the worker has been stopped.
-  func enqueue(_ work: @escaping @Sendable () -> Void) -> Bool {
+  package func enqueue(_ work: @escaping @Sendable () -> Void) -> Bool {
     let isAccepted = queue.withLock { queue in
       if !queue.isStopped { queue.work.append(WorkItem(run: work)) }
       return !queue.isStopped
@@ -46,7 +46,7 @@ final class Worker: Sendable {
   }
 
   /// Stops accepting work. The thread finishes the queued work, calls `completion` and exits.
-  func stop(completion: @escaping @Sendable () -> Void = {}) {
+  package func stop(completion: @escaping @Sendable () -> Void = {}) {
     queue.withLock { queue in
       queue.work.append(WorkItem(run: completion))
       queue.isStopped = true

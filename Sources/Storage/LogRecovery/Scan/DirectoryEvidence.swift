@@ -200,7 +200,7 @@ extension DirectoryEvidence {
     throw LogError(
       .notALogDirectory,
       "a restore or quorum recovery into \(directory.path) did not finish; run the restore or "
-        + "`raftlog recover-quorum` again, or empty the directory")
+        + "`raftlog recover-quorum` again")
   }
 
   /// Reads the state of a log directory without modifying it.

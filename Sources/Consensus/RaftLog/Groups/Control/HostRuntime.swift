@@ -1,0 +1,455 @@
+import CoreMetrics
+import Logging
+import Raft
+import Synchronization
+
+/// The parts of a running `GroupHost`, and its list of replicas. Any thread may use it.
+final class HostRuntime: Sendable {
+  typealias Factory = @Sendable (NodeConfiguration) throws -> ClusterNode
+
+  private struct State {
+    /// In the order of their creation, which a simulation must reproduce.
+    var supervisors: [ReplicaSupervisor] = []
+    var byGeneration: [UInt64: ReplicaSupervisor] = [:]
+    var byName: [String: [ReplicaSupervisor]] = [:]
+    /// The stored groups that have yet to try to start, or nil before they have been listed.
+    var unvisited: Set<GroupIdentity>?
+    /// Whether `directory` has been current since its node started.
+    var hasCaughtUp = false
+    /// Whether the log of the directory group was missing.
+    var isRejoining = false
+    var problem: Readiness?
+    var isClosed = false
+  }
+
+  let configuration: HostConfiguration
+  let platform: any HostPlatform
+  let loop: any NodeHost
+  let pools: [LanePool]
+  /// The lane for the host's own files, which no group can delay.
+  let hostLane: LanePool.Lane
+  let disk: HostDisk
+  let network: HostNetwork
+  let budget: BargingMutex<HostBudget>
+  let pacer: Pacer
+  let (starts, changes): (Gate, Gate)
+  /// This host's copy of the directory group's state.
+  let directory = BargingMutex(GroupDirectory())
+  /// Completed when the stored groups may start: once `directory` is current, or has had time to be.
+  let opening = Promise<Void, Never>()
+  /// Completed when the host begins to stop.
+  let ending = Promise<Void, any Error>()
+  private let logger: Logger
+  private let factory: Factory
+  private let events: EventPublisher
+  private let state = BargingMutex(State())
+  private let unstarted = AsyncStream.makeStream(of: ReplicaSupervisor.self)
+
+  init(
+    _ configuration: HostConfiguration, options: ReplicatedLogOptions,
+    on platform: any HostPlatform,
+    events: EventPublisher, factory: @escaping Factory
+  ) {
+    (self.configuration, self.platform, loop) = (configuration, platform, platform.loops[0])
+    (self.events, self.factory) = (events, factory)
+    var options = options
+    if let queue = loop.messageQueue { options.queueMessages(in: queue) }
+    options.logger[metadataKey: "node"] = "\(configuration.id)"
+    logger = options.logger
+    let (short, long) = (Duration.seconds(1), Duration.seconds(10))
+    pools = [
+      LanePool(
+        [.writer, .background, .snapshots, .reader], threads: 24, patience: short, on: platform),
+      LanePool(
+        [.stateMachine], threads: max(16, platform.loops.count), patience: short, on: platform),
+      LanePool([.capture, .query, .digest], threads: 4, patience: long, on: platform),
+      LanePool([.archive], threads: 4, patience: long, on: platform),
+      LanePool([], threads: 1, patience: long, on: platform),
+    ]
+    hostLane = LanePool.Lane(.writer, of: .directory, in: pools.last!)
+    disk = HostDisk(configuration, on: platform)
+    network = HostNetwork(options, on: loop)
+    budget = BargingMutex(
+      HostBudget(cacheBytes: configuration.cacheBytes, openGroupsMax: platform.openGroupsMax))
+    // On a loop of the groups, the pace drops when they are busy.
+    pacer = Pacer(on: platform.loops.last!)
+    (starts, changes) = (Gate(on: loop, patience: short), Gate(on: loop, patience: long))
+  }
+
+  var electionTimeout: Duration { configuration.options.raft.electionTimeout }
+  var isClosed: Bool { state.withLock { $0.isClosed } }
+  func pool(for lane: HostLane) -> LanePool { pools.first { $0.kinds.contains(lane) }! }
+
+  func logger(for group: GroupIdentity) -> Logger {
+    var logger = logger
+    logger[metadataKey: "group_name"] = "\(group)"
+    return logger
+  }
+
+  // MARK: Lifecycle
+
+  func run() async throws {
+    do {
+      let stored = try await hostLane.perform { [self] in
+        let groups = try disk.open()
+        measureDisk(probes: true)
+        return groups
+      }
+      for group in [.directory] + stored { supervise(group) }
+      state.withLock { $0.unvisited = Set(stored) }
+      loop.execute { [self] in
+        guard !isClosed else { return }
+        network.start(for: self)
+        HostMonitor(of: self).tick()
+        loop.execute(after: electionTimeout * 2) { [opening] in opening.succeed(()) }
+      }
+    } catch {
+      stop((error as? StorageError).map { LogError($0) } ?? error)
+    }
+    await withDiscardingTaskGroup { tasks in
+      for await supervisor in unstarted.stream { tasks.addTask { await supervisor.run() } }
+      stop()
+      tasks.cancelAll()
+    }
+    state.withLock { $0 = State(isClosed: true) }
+    loop.execute { [self] in network.close() }
+    try await hostLane.perform { [disk] in disk.close() }
+    for loop in platform.loops { await loop.shutdown() }
+    for pool in pools { pool.stop() }
+    pacer.discardWork()
+    try await ending.result().get()
+  }
+
+  func stop(_ error: (any Error)? = nil) {
+    ending.complete(error.map { .failure($0) } ?? .success(()))
+    unstarted.continuation.finish()
+  }
+
+  /// Fails all pending requests after a simulated crash; see `NodeHandle.abandon`.
+  func abandon() {
+    state.withLock { $0.isClosed = true }
+    network.close()
+    stop()
+    for supervisor in supervisors { supervisor.node?.preparedRuntime.abandon() }
+  }
+
+  /// Waits on the host's clock. Throws if the task is cancelled or the host stops.
+  func pause(for delay: Duration) async throws {
+    let timer = Promise<Void, Never>()
+    loop.execute(after: delay) { timer.succeed(()) }
+    await withTaskGroup { [ending] tasks in
+      tasks.addTask { _ = await timer.resultUnlessCancelled() }
+      tasks.addTask { _ = await ending.resultUnlessCancelled() }
+      await tasks.next()
+      tasks.cancelAll()
+    }
+    try Task.checkCancellation()
+    guard ending.currentResult == nil else { throw GroupError.stopped }
+  }
+
+  /// Call this on `hostLane`.
+  func measureDisk(probes: Bool) {
+    if probes { disk.probe() }
+    let free = platform.root.freeBytes
+    budget.withLock { $0.record(freeBytes: free) }
+  }
+
+  // MARK: Replicas
+
+  var supervisors: [ReplicaSupervisor] { state.withLock { $0.supervisors } }
+  var hasListedGroups: Bool { state.withLock { $0.unvisited != nil } }
+
+  func supervisor(of generation: UInt64) -> ReplicaSupervisor? {
+    state.withLock { $0.byGeneration[generation] }
+  }
+
+  /// Returns the replicas with this name. All but the last are being deleted.
+  func supervisors(named name: String) -> [ReplicaSupervisor] {
+    state.withLock { $0.byName[name] ?? [] }
+  }
+
+  private func supervise(_ group: GroupIdentity) {
+    let new = ReplicaSupervisor(group, in: self)
+    let isAdded = state.withLock { state in
+      guard state.byGeneration[group.generation] == nil, !state.isClosed else { return false }
+      state.supervisors.append(new)
+      state.byGeneration[group.generation] = new
+      state.byName[group.name, default: []].append(new)
+      return true
+    }
+    if isAdded { unstarted.continuation.yield(new) }
+  }
+
+  /// Removes a deleted replica from the list. Its record may already ask for a new one.
+  func forget(_ supervisor: ReplicaSupervisor) {
+    let group = supervisor.group
+    state.withLock { state in
+      state.supervisors.removeAll { $0 === supervisor }
+      state.byGeneration[group.generation] = nil
+      state.byName[group.name]?.removeAll { $0 === supervisor }
+      if state.byName[group.name]?.isEmpty == true { state.byName[group.name] = nil }
+    }
+    didVisit(group)
+    directoryDidChange(group.name)
+  }
+
+  func didVisit(_ group: GroupIdentity) { state.withLock { _ = $0.unvisited?.remove(group) } }
+
+  func didFail(_ group: GroupIdentity, _ error: any Error) {
+    logger(for: group).error("replica failed", metadata: ["error": "\(error)"])
+    publish(.failed(group, error), about: group)
+    if group == .directory, supervisors.count == 1 { stop(error) }
+  }
+
+  func publish(_ event: GroupEvent, about group: GroupIdentity) {
+    if group != .directory { events.publish(event) }
+  }
+
+  func linkChanged(to host: NodeID, isUp: Bool) {
+    logger.info(isUp ? "host connected" : "host disconnected", metadata: ["peer": "\(host)"])
+    for supervisor in supervisors {
+      supervisor.replica?.linkChanged(to: host, isUp: isUp)
+      if view(of: supervisor.group)?.record?.isSettled == false { supervisor.signal() }
+    }
+  }
+
+  /// Call this on a lane, because the application may open a database.
+  func makeNode(of group: GroupIdentity, origin: GroupOrigin?, hasLog: Bool) throws -> ClusterNode {
+    guard !isClosed else { throw GroupError.stopped }
+    var node = configuration.node
+    node.members = [node.id: GroupSessions.address(of: node.id).address]
+    (node.directory, node.logger, node.metrics) = (
+      disk.path(of: group), logger(for: group), NOOPMetricsHandler.instance
+    )
+    node.options.raft.hasFailureDetector = true
+    guard group != .directory else { return try makeDirectoryNode(node, hasLog: hasLog) }
+    (node.group, node.clusterName, node.origin) = (group, group.name, origin ?? .unknown)
+    let result = try factory(node)
+    let used = result.configuration
+    guard used.group == group, used.id == node.id, used.directory == node.directory,
+      used.clusterName == group.name, used.members == node.members, result.outcome == nil
+    else {
+      throw NodeError(
+        code: .invalidOptions,
+        message: "create a new node from the configuration in each call, and keep its ID, "
+          + "directory, members and cluster name")
+    }
+    return result
+  }
+
+  private func makeDirectoryNode(_ template: NodeConfiguration, hasLog: Bool) throws -> ClusterNode
+  {
+    let isLost = !hasLog && supervisors.count > 1
+    guard !isLost || configuration.hosts.count > 1 else {
+      throw LogError(
+        .corrupt,
+        "the log in \(template.directory) is missing; list the other hosts to copy it from them, or "
+          + "import the groups into a new host")
+    }
+    if isLost { state.withLock { $0.isRejoining = true } }
+    var node = template
+    for host in configuration.hosts.keys.sorted() where host != node.id {
+      let address = GroupSessions.address(of: host).address
+      if configuration.joinsCluster || isLost {
+        node.join.append(address)
+      } else {
+        node.members[host] = address
+      }
+    }
+    // The application's limits are meant for its own commands.
+    node.options.engine.entryBytesMax = EngineOptions().entryBytesMax
+    node.options.engine.bytesMax = nil
+    // Changes and lists wait for the replay of this log.
+    node.options.snapshots = node.options.snapshots ?? SnapshotPolicy()
+    node.options.snapshots!.entries = min(node.options.snapshots!.entries ?? .max, 10_000)
+    return ReplicatedStateMachine(
+      DirectoryMachine(runtime: self), codec: .json, configuration: node)
+  }
+
+  /// Describes the result of a restore or a quorum recovery. Call this on a lane.
+  func source(at path: String, for name: String) throws -> GroupRecord.Source {
+    var recovery: NodeRecovery?
+    let log = try platform.directory(at: path, create: false).map {
+      try NodeOpener.dryRun($0, recovery: &recovery).opened
+    }
+    let members = (recovery?.configurations.last ?? recovery?.snapshot?.info.configuration)?
+      .configuration.members
+    guard let log, log.clusterName == ClusterName(name), members?.map(\.id) == [configuration.id]
+    else {
+      throw GroupError(
+        .invalidRequest,
+        "\(path) must contain a cluster named \(name) whose only member is node \(configuration.id); "
+          + "restore or recover it with that name and ID")
+    }
+    let replica = GroupRecord.Replica(
+      host: configuration.id, incarnation: .init(log.manifest.incarnation))
+    return GroupRecord.Source(path: path, groupID: .init(log.manifest.group), replica: replica)
+  }
+
+  // MARK: The directory group
+
+  /// Returns what the directory says about a group, or nil if this host's copy may be too old to act on.
+  func view(of group: GroupIdentity) -> (record: GroupRecord?, isIssued: Bool)? {
+    try? readDirectory {
+      ($0.record(of: group), $0.hasIssued(group))
+    }
+  }
+
+  /// Whether a stored group is known not to be one of this cluster.
+  func isForeign(_ group: GroupIdentity) -> Bool {
+    directory.withLock { $0.isForeign(group) } || view(of: group)?.isIssued == false
+  }
+
+  /// Throws unless this host's copy has been current.
+  func readDirectory<Value: Sendable>(_ body: (GroupDirectory) -> Value) throws -> Value {
+    try directory.withLock { directory in
+      guard state.withLock({ $0.hasCaughtUp }) else { throw directoryFailure }
+      return body(directory)
+    }
+  }
+
+  var directoryFailure: any Error {
+    supervisor(of: 0)?.failure ?? ReplicatedLogError(.stopped, "it is not running on this host")
+  }
+
+  /// Alerts the replicas with this name, or all replicas, and adds those that are missing.
+  func directoryDidChange(_ name: String?) {
+    guard state.withLock({ $0.hasCaughtUp }) else { return }
+    let records = directory.withLock { state in
+      name.map { state.records[$0].map { [$0] } ?? [] } ?? state.groups
+    }
+    for record in records
+    where record.isDeleted
+      ? record.incarnation(on: configuration.id) != nil : record.involves(configuration.id)
+    {
+      supervise(record.identity)
+    }
+    for supervisor in name.map(supervisors(named:)) ?? supervisors { supervisor.signal() }
+  }
+
+  func directoryDidStop() {
+    directory.withLock { directory in
+      state.withLock { $0.hasCaughtUp = false }
+      directory = GroupDirectory()
+    }
+  }
+
+  private func directoryNode() throws -> ReplicatedStateMachine<DirectoryMachine> {
+    if let node = supervisor(of: 0)?.node as? ReplicatedStateMachine<DirectoryMachine> {
+      return node
+    }
+    throw directoryFailure
+  }
+
+  /// Waits until `directory` has all changes that were committed before the call.
+  func catchUp() async throws {
+    try await wait {
+      supervisor(of: 0)?.node == nil && supervisor(of: 0)?.failure == nil
+        ? "the host is starting" : nil
+    }
+    let node = try directoryNode()
+    let stored = state.withLock { $0.hasCaughtUp ? [] : $0.supervisors.map(\.group) }
+    try await node.read { _ in }
+    if directory.withLock({ $0.hosts.isEmpty }), let status = try await node.status() {
+      let hosts = status.members.map {
+        GroupDirectory.Host(id: $0.id, address: configuration.hosts[$0.id] ?? "")
+      }
+      try await perform(.initialize(hosts: hosts, tag: UInt32(loop.nextRandom() >> 44) | 1 << 19))
+    }
+    if let serial = stored.last(where: { !isForeign($0) })?.serial,
+      serial > directory.withLock({ $0.lastSerial })
+    {
+      try await perform(.skip(serial: serial))
+    }
+    // A node that has stopped since then takes its state with it.
+    let isFirst = try state.withLock { state in
+      guard node.outcome == nil else {
+        throw GroupError(.unavailable, "the directory group has stopped on this host")
+      }
+      return !exchange(&state.hasCaughtUp, with: true)
+    }
+    if isFirst { directoryDidChange(nil) }
+    opening.succeed(())
+  }
+
+  /// Returns the generation of the command's group. With `retries`, the command survives a change of
+  /// leader, and is still applied only once.
+  @discardableResult
+  func perform(_ command: GroupDirectory.Command, retries: Bool = false) async throws -> UInt64? {
+    let key = retries ? String(loop.nextRandom(), radix: 36) : nil
+    let output = try await directoryNode().perform(command, idempotencyKey: key)
+    if let code = output.code { throw GroupError(.init(description: code), output.message ?? "") }
+    return output.generation
+  }
+
+  func change(_ group: GroupIdentity, _ change: GroupDirectory.Change, retries: Bool = false)
+    async throws
+  {
+    try await perform(.change(group.name, generation: group.generation, change), retries: retries)
+  }
+
+  // MARK: Status
+
+  func record(_ problem: Readiness?) {
+    guard state.withLock({ exchange(&$0.problem, with: problem) })?.reason != problem?.reason else {
+      return
+    }
+    guard let problem else { return logger.info("host has recovered") }
+    logger.warning("host is not ready", metadata: ["reason": "\(problem)"])
+  }
+
+  var readiness: Readiness {
+    if case .failure(let error)? = ending.currentResult { return Readiness(.halted, "\(error)") }
+    guard ending.currentResult == nil else { return .shuttingDown }
+    let (problem, unvisited, isNew) = state.withLock {
+      ($0.problem, $0.unvisited?.count, !$0.hasCaughtUp && $0.supervisors.count < 2)
+    }
+    if let problem { return problem }
+    if let error = supervisor(of: 0)?.failure { return Readiness(.halted, "\(error)") }
+    if let unvisited, unvisited > 0 {
+      return Readiness(.starting, "\(unvisited) groups have yet to start")
+    }
+    let hosts = directory.withLock { $0.hosts.map(\.id) }
+    if directory.withLock({ $0.removedHosts.contains(configuration.id) }) { return .removed }
+    if state.withLock({ $0.isRejoining && !$0.hasCaughtUp }) {
+      return Readiness(
+        .joining, "the list of groups was lost, and a majority of the hosts must supply it")
+    }
+    if isNew {
+      return configuration.joinsCluster
+        ? Readiness(.joining, "this host is not a member; call addHost on another host") : .starting
+    }
+    guard hosts.count > 1, network.loads.isEmpty else { return .ready }
+    return Readiness(.noQuorum, "no other host is reachable; check the network in both directions")
+  }
+
+  var status: HostStatus {
+    let replicas = supervisors.dropFirst().map { supervisor in
+      let view = supervisor.replica?.state.withLock {
+        (isAsleep: $0.isAsleep, leadership: $0.leadership)
+      }
+      let failure = supervisor.failure
+      let state: HostStatus.Replica.State =
+        if failure != nil {
+          .failed
+        } else if let view, view.leadership != nil {
+          view.isAsleep ? .asleep : .awake
+        } else {
+          supervisor.isDisabled ? .disabled : .starting
+        }
+      return HostStatus.Replica(
+        group: supervisor.group, state: state, leadership: failure == nil ? view?.leadership : nil,
+        failure: failure)
+    }
+    var counts = network.loads.mapValues(\.leaderCount)
+    let own = replicas.count { $0.leadership?.isLeader == true }
+    counts[configuration.id] = own
+    let hosts = directory.withLock { $0.hosts }.map {
+      HostStatus.Host(
+        id: $0.id, address: $0.address, isDraining: $0.isDraining, leaderCount: counts[$0.id])
+    }
+    return HostStatus(
+      hosts: hosts, replicas: replicas, leaderCount: own,
+      diskBytes: budget.withLock { $0.usedBytes })
+  }
+}

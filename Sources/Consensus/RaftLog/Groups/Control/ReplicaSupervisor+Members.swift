@@ -1,0 +1,77 @@
+import Raft
+
+// The leader of each group changes its members until they match the record. It adds voters before it
+// removes any, and reports the result, after which the hosts that have left delete their replicas.
+extension ReplicaSupervisor {
+  private enum Step {
+    case change(ClusterChange)
+    /// A member is catching up, or a change has yet to commit.
+    case wait
+    case settle
+  }
+
+  func reconcileMembers() async throws {
+    guard let node, case let view = node.leadershipPublisher.current, view.isLeader,
+      try await nextStep(of: node, in: view.term) != nil
+    else { return }
+    let ticket = Gate.Ticket()
+    if group == .directory { ticket.succeed(()) }
+    try await runtime.changes.pass(ticket) {
+      while true {
+        // With these reads, the record is at least as new as any that an earlier leader has used.
+        _ = try await node.preparedRuntime.attemptLinearizableRead()
+        try await runtime.catchUp()
+        guard let (step, record) = try await nextStep(of: node, in: view.term) else { return }
+        switch step {
+        case .change(let change):
+          try await node.preparedRuntime.changeCluster(change, in: view.term)
+        case .wait: try await runtime.pause(for: runtime.electionTimeout / 15)
+        case .settle:
+          try await runtime.change(group, .settle(record.replicas, revision: record.revision))
+        }
+      }
+    }
+  }
+
+  /// Returns nil if nothing can be done until the record, a link or the leader changes.
+  private func nextStep(of node: ClusterNode, in term: Term) async throws -> (Step, GroupRecord)? {
+    guard let record = runtime.view(of: group)?.record, !record.isDeleted,
+      let status = try await node.status(), status.role == .leader, status.term == term
+    else { return nil }
+    return nextStep(from: status, to: record).map { ($0, record) }
+  }
+
+  private func nextStep(from status: Status, to record: GroupRecord) -> Step? {
+    guard status.configuration.index <= status.commit else { return .wait }
+    let (members, isUp) = (status.configuration.configuration, runtime.network.isUp)
+    let unwanted = status.members.filter { !record.hosts.contains($0.id) }
+    // A host cannot enroll its replica of the directory group, so its heartbeats identify that.
+    let lost = status.members.filter {
+      let current =
+        group == .directory
+        ? runtime.network.loads[$0.id]?.directoryIncarnation
+        : record.incarnation(on: $0.id)?.uid.high
+      return ![nil, 0, $0.incarnation.high].contains(current)
+    }
+    if let member = (lost + unwanted.filter { !$0.suffrage.votes }).first {
+      return member.id == localID ? nil : .change(.remove(member.id))
+    }
+    let missing = record.hosts.filter { !members.isVoter($0) }
+    let ready = missing.filter {
+      isUp($0) && (group == .directory || record.incarnation(on: $0) != nil)
+    }
+    if let host = ready.first(where: { members[$0]?.suffrage != .joining }) {
+      return .change(.add(GroupSessions.address(of: host), as: .joining, replacing: nil))
+    }
+    guard missing.isEmpty else { return ready.isEmpty ? nil : .wait }
+    let responsive = status.peers.filter(\.isResponsive).map(\.id)
+    let others = unwanted.map(\.id).filter { $0 != localID }
+    if let host = others.first(where: { !responsive.contains($0) }) ?? others.first {
+      return .change(.remove(host))
+    }
+    guard unwanted.isEmpty else {
+      return responsive.first.map { .change(.transferLeadership(to: $0)) } ?? .wait
+    }
+    return record.isSettled ? nil : .settle
+  }
+}

@@ -1,0 +1,290 @@
+import Logging
+import Raft
+import Synchronization
+
+/// The task that creates, starts, restarts and deletes one replica, as its `GroupRecord` says.
+///
+/// Invariants:
+/// - A log on disk starts without the directory group. Nothing is created or deleted until this host's
+///   copy of the directory has been current once, because it then covers all that the host has done.
+/// - A new data directory has a new incarnation, so a lost replica cannot found its group again.
+final class ReplicaSupervisor: @unchecked Sendable {
+  private struct State {
+    var signal = Promise<Void, Never>()
+    var running: (node: ClusterNode, replica: ReplicaHost, directory: any StorageDirectory)?
+    var failure: (any Error)?
+    /// The place in the queue of groups that wait to start.
+    var ticket: Gate.Ticket?
+    var successor: NodeID?
+  }
+
+  /// What a data directory contains.
+  private enum Contents: Equatable { case log, incarnation(UID) }
+
+  let group: GroupIdentity
+  let runtime: HostRuntime
+  private let lane: LanePool.Lane
+  private let state = Mutex(State())
+
+  // These properties belong to the task.
+  private var stored: (directory: any StorageDirectory, contents: Contents)?
+  private var restart = (time: Duration.zero, delay: Duration.seconds(1))
+  private var foundingDeadline: Duration?
+  private var hasReportedStart = false
+  private var isDeleting = false
+
+  init(_ group: GroupIdentity, in runtime: HostRuntime) {
+    (self.group, self.runtime) = (group, runtime)
+    lane = LanePool.Lane(.background, of: group, in: runtime.pool(for: .background))
+  }
+
+  var localID: NodeID { runtime.configuration.id }
+  var node: ClusterNode? { state.withLock { $0.running?.node } }
+  var replica: ReplicaHost? { state.withLock { $0.running?.replica } }
+  var failure: (any Error)? { state.withLock { $0.failure } }
+  var isDisabled: Bool {
+    group != .directory && runtime.configuration.disabledGroups.contains(group.name)
+  }
+
+  /// The node, once it has opened its log, and until it stops.
+  var openNode: ClusterNode? {
+    guard let (node, replica, _) = state.withLock({ $0.running }), node.outcome == nil else {
+      return nil
+    }
+    return replica.state.withLock { $0.leadership } == nil ? nil : node
+  }
+
+  /// The host to which the leadership is being transferred.
+  var successor: NodeID? {
+    get { state.withLock { $0.successor } }
+    set { state.withLock { $0.successor = newValue } }
+  }
+
+  /// Makes the task look at the record and the node again.
+  func signal() { state.withLock { $0.signal }.succeed(()) }
+
+  /// Restarts a node whose log has been deleted, which it would not notice in its sleep. This blocks.
+  func checkFiles() {
+    guard let (node, _, directory) = state.withLock({ $0.running }), openNode === node,
+      directory.hasLostItsLog
+    else { return }
+    node.stop()
+  }
+
+  /// Starts the replica before those for which no request waits.
+  func expedite() { state.withLock { $0.ticket.take() }.map(runtime.starts.expedite) }
+
+  func run() async {
+    if group != .directory { _ = await runtime.opening.resultUnlessCancelled() }
+    var backoff = Duration.zero
+    while !Task.isCancelled {
+      let signal = Promise<Void, Never>()
+      state.withLock { $0.signal = signal }
+      var delay: Duration?
+      do {
+        if try await deleteIfReleased() { return runtime.forget(self) }
+        delay = try await maintain()
+        backoff = .zero
+      } catch {
+        runtime.logger(for: group).debug(
+          "group maintenance postponed", metadata: ["error": "\(error)"])
+        backoff = min(max(backoff * 2, .milliseconds(20)), .seconds(2))
+        delay = backoff
+      }
+      runtime.didVisit(group)
+      if let delay { runtime.loop.execute(after: delay) { signal.succeed(()) } }
+      _ = await signal.resultUnlessCancelled()
+    }
+    await stopNode()
+  }
+
+  /// Takes the next steps, and returns the time after which to continue without a signal.
+  private func maintain() async throws -> Duration? {
+    if let successor {
+      if let node, case let view = node.leadershipPublisher.current, view.isLeader,
+        (try? await node.status())?.peers.first(where: { $0.id == successor })?.state
+          == .replicating
+      {
+        try? await node.preparedRuntime.changeCluster(
+          .transferLeadership(to: successor), in: view.term)
+      }
+      self.successor = nil
+    }
+    if let outcome = node?.outcome {
+      if case .failure(let error) = outcome { didFail(error) }
+      await stopNode()
+    }
+    guard !isDisabled else { return nil }
+    if runtime.isForeign(group) {
+      await stopNode()
+      let message =
+        "the hosts have no record of \(runtime.disk.path(of: group)); move it away, and recover and "
+        + "import it if it is needed"
+      didFail(LogError(.foreign, message))
+      return nil
+    }
+    if node == nil {
+      guard runtime.loop.now >= restart.time else { return restart.time - runtime.loop.now }
+      let ticket = Gate.Ticket()
+      state.withLock { $0.ticket = ticket }
+      if group == .directory { ticket.succeed(()) }
+      do {
+        try await runtime.starts.pass(ticket) { try await start() }
+      } catch  where !Task.isCancelled {
+        didFail(error)
+        return .zero
+      }
+    }
+    if openNode != nil, !exchange(&hasReportedStart, with: true) {
+      state.withLock { $0.failure = nil }
+      runtime.publish(.started(group), about: group)
+    }
+    runtime.didVisit(group)
+    if group == .directory, runtime.view(of: group) == nil { try await runtime.catchUp() }
+    guard let record = runtime.view(of: group)?.record else { return nil }
+    // The node has started before its record was known. With the record, it refuses this log.
+    if let id = record.groupID?.uid, replica?.state.withLock({ $0.identity?.group }) ?? id != id {
+      await stopNode()
+      return .zero
+    }
+    if group != .directory, let delay = try await enroll(record) { return delay }
+    try await reconcileMembers()
+    return nil
+  }
+
+  // MARK: Starting and stopping
+
+  private func start() async throws {
+    let record = runtime.view(of: group)?.record
+    // Even an outdated record has the right origin, if it has one.
+    let origin = runtime.directory.withLock { $0.record(of: group)?.origin }
+    if stored == nil { stored = try await lane.perform { [self] in try inspect(record) } }
+    guard let (directory, contents) = stored,
+      contents == .log || record?.origin != nil || group == .directory
+    else { return }
+    stored = nil
+    let opened = Promise<Void, Never>()
+    let replica = ReplicaHost(group, in: runtime) { [weak self] in
+      opened.succeed(())
+      self?.signal()
+    }
+    let node = try await lane.perform { [self] in
+      let node = try runtime.makeNode(of: group, origin: origin, hasLog: contents == .log)
+      try node.prepare(in: directory) { replica }
+      return node
+    }
+    replica.attach(node.preparedRuntime)
+    state.withLock { $0.running = (node, replica, directory) }
+    try node.start()
+    _ = await opened.resultUnlessCancelled()
+  }
+
+  /// Opens the data directory. If it is missing, and the record allows it, creates it.
+  private func inspect(_ record: GroupRecord?) throws -> (any StorageDirectory, Contents)? {
+    let (platform, path) = (runtime.platform, runtime.disk.path(of: group))
+    if let source = record?.source, source.replica.host == localID,
+      try platform.directory(at: path, create: false) == nil,
+      try platform.directory(at: source.path, create: false) != nil,
+      try runtime.source(at: source.path, for: group.name) == source
+    {
+      try platform.move(source.path, to: path)
+    }
+    if try platform.directory(at: path, create: false) == nil { try checkLoss(in: record) }
+    let mayCreate = group == .directory || record?.involves(localID) == true
+    guard let directory = try platform.directory(at: path, create: mayCreate) else { return nil }
+    let names = try directory.list().map(\.name)
+    if names.contains(ManifestHeader.names[0]),
+      !names.contains(DirectoryEvidence.FileNames.bootstrap)
+    {
+      return (directory, .log)
+    }
+    guard mayCreate || names.contains(where: { SegmentName($0) != nil }) else { return nil }
+    var random = SplitMix64(seed: runtime.loop.nextRandom())
+    guard
+      case .bootstrapping(let file) = try NodeOpener.bootstrapState(of: directory, using: &random)
+    else { return (directory, .log) }
+    if record?.incarnation(on: localID)?.uid != file.incarnation { try checkLoss(in: record) }
+    return (directory, .incarnation(file.incarnation))
+  }
+
+  /// Reports that the recorded replica is gone, and throws if the other members cannot replace it.
+  private func checkLoss(in record: GroupRecord?) throws {
+    guard let record, record.groupID != nil, record.incarnation(on: localID) != nil else { return }
+    guard record.replicas.count > (record.isSettled ? 2 : 1), record.source?.replica.host != localID
+    else {
+      throw LogError(
+        .corrupt,
+        "the log in \(runtime.disk.path(of: group)) is missing, and the group has no quorum without "
+          + "it; put it back, or delete the group and restore it")
+    }
+    runtime.logger(for: group).warning("replica lost; copying it from the other members")
+  }
+
+  private func stopNode() async {
+    guard let node else { return }
+    // The loop of a simulated host that was killed runs nothing more.
+    if runtime.loop.execute({}) { node.stop() } else { node.preparedRuntime.abandon() }
+    try? await node.releaseResources()
+    state.withLock { $0.running = nil }
+    hasReportedStart = false
+    if group == .directory { runtime.directoryDidStop() }
+  }
+
+  /// Reports a failure, and schedules a restart unless an operator has to investigate first.
+  private func didFail(_ error: any Error) {
+    let now = runtime.loop.now
+    let delay = now - restart.time > .seconds(60) ? .seconds(1) : restart.delay
+    let isFinal = (error as? NodeError)?.code == .inconsistent
+    restart = (now + (isFinal ? .seconds(Int32.max) : delay), min(delay * 2, .seconds(30)))
+    let previous = state.withLock { exchange(&$0.failure, with: error) }
+    if previous.map({ "\($0)" }) != "\(error)" { runtime.didFail(group, error) }
+  }
+
+  // MARK: Following the directory
+
+  /// Records this data directory, and ends the wait for other founders. Returns nil once that is done.
+  private func enroll(_ record: GroupRecord) async throws -> Duration? {
+    var incarnation = replica?.state.withLock { $0.identity?.incarnation }
+    if case .incarnation(let new)? = stored?.contents { incarnation = new }
+    let known = record.incarnation(on: localID)
+    if let incarnation, incarnation != known?.uid {
+      let new = GroupRecord.Replica(host: localID, incarnation: .init(incarnation))
+      try await runtime.change(group, .enroll(new, replacing: known, revision: record.revision))
+      return .zero
+    }
+    guard record.groupID == nil, record.replicas.count > record.hosts.count / 2 else { return nil }
+    let (now, absent) = (
+      runtime.loop.now, record.hosts.filter { record.incarnation(on: $0) == nil }
+    )
+    let deadline = foundingDeadline ?? now + runtime.electionTimeout * 2
+    foundingDeadline = deadline
+    if now < deadline, absent.contains(where: runtime.network.isUp) { return deadline - now }
+    try await runtime.change(group, .found)
+    return .zero
+  }
+
+  /// Deletes the replica, and returns true, if its group was deleted or has settled without it.
+  private func deleteIfReleased() async throws -> Bool {
+    guard group != .directory, let (record, isIssued) = runtime.view(of: group), isIssued,
+      isDeleting || record.map({ $0.isDeleted || !$0.involves(localID) }) ?? true
+    else { return false }
+    (isDeleting, stored, restart.time) = (true, nil, .zero)
+    await stopNode()
+    do {
+      if try await lane.perform({ [self] in try runtime.disk.delete(group) }) {
+        runtime.logger(for: group).info("replica deleted")
+        runtime.publish(.removed(group), about: group)
+      }
+    } catch {
+      didFail(error)
+      throw error
+    }
+    isDeleting = false
+    if let record, record.isDeleted, record.incarnation(on: localID) != nil {
+      // A leader may serve reads for as long as this replica's last promise lasts.
+      try await runtime.pause(for: .milliseconds(150))
+      try await runtime.change(group, .drop(localID))
+    }
+    return true
+  }
+}

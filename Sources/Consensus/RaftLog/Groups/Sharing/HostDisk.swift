@@ -1,0 +1,95 @@
+import Synchronization
+
+/// Manages a host's directory. Except for `path` and `problem`, its members block.
+///
+///     HOST, LOCK           the format, the host's ID, and the lock for all groups
+///     probe, reserve       a sector that tests the disk, and space for deletions
+///     directory/           the log of the directory group
+///     NAME@GENERATION/     the log of a group
+///     NAME@GENERATION.*    the application's files for that group
+///     NAME@GENERATION~/    a log that is being deleted
+final class HostDisk: Sendable {
+  private let platform: any HostPlatform
+  private let configuration: HostConfiguration
+  private let state = Mutex<(lock: (any DirectoryLock)?, problem: String?)>((nil, nil))
+  private var root: any StorageDirectory { platform.root }
+
+  init(_ configuration: HostConfiguration, on platform: any HostPlatform) {
+    (self.configuration, self.platform) = (configuration, platform)
+  }
+
+  /// The error of the last probe.
+  var problem: String? { state.withLock { $0.problem } }
+
+  func path(of group: GroupIdentity) -> String { "\(configuration.directory)/\(group)" }
+
+  /// Locks the directory, and returns the groups that have files in it, oldest first.
+  func open() throws -> [GroupIdentity] {
+    let (name, path) = (POSIXDirectory.hostFileName, configuration.directory)
+    var names = try platform.list()
+    if !names.contains(name), names.contains(where: ManifestHeader.names.contains) {
+      throw LogError(.foreign, "\(path) contains a single log; give the host its own directory")
+    }
+    let lock = try LogError.wrapping { try root.lock() }
+    state.withLock { $0.lock = lock }
+    names = try platform.list()
+    let expected = "raftlog host \(configuration.id), format 1\n"
+    if !names.contains(name) {
+      var executor = DiskExecutor(directory: root)
+      try executor.run([
+        .create("probe", zeros: 0), .write("probe", Bytes(expected), at: 0), .sync("probe"),
+        .rename("probe", to: name),
+      ])
+    }
+    // This also makes a rename durable whose process was killed.
+    try root.sync(nil)
+    let found = try root.open(name, .read).read(100, at: 0).text
+    guard found == expected else {
+      throw LogError(
+        .foreign,
+        "\(path)/\(name) contains \(found.debugDescription) instead of "
+          + "\(expected.debugDescription); start each host with its own directory")
+    }
+    for name in names where name.hasSuffix("~") {
+      if let group = GroupIdentity(String(name.dropLast())) { try purge(group) }
+    }
+    return names.compactMap(GroupIdentity.init).sorted { $0.generation < $1.generation }
+  }
+
+  func close() { state.withLock { $0.lock.take()?.release() } }
+
+  /// Deletes a replica, and returns whether it existed. The rename is the commit point.
+  func delete(_ group: GroupIdentity) throws -> Bool {
+    let exists = try platform.directory(at: path(of: group), create: false) != nil
+    if exists { try platform.move(path(of: group), to: path(of: group) + "~") }
+    try purge(group)
+    return exists
+  }
+
+  private func purge(_ group: GroupIdentity) throws {
+    // The log sorts last, so an interrupted purge is repeated.
+    let (files, log) = ("\(group).", "\(group)~")
+    for name in try platform.list() where name.hasPrefix(files) || name == log {
+      try platform.remove("\(configuration.directory)/\(name)")
+    }
+  }
+
+  /// Tests the disk on behalf of the sleeping groups, and creates or releases the reserve.
+  func probe() {
+    var executor = DiskExecutor(directory: root)
+    var problem: String?
+    let (free, reserve) = (root.freeBytes, configuration.reserveBytes)
+    do {
+      if free < reserve / 8 {
+        try executor.run(.remove("reserve"))
+      } else if free / 8 > reserve, (try? root.open("reserve", .read).size()) != reserve {
+        try executor.run(.create("reserve", zeros: reserve))
+      }
+      if (try? root.open("probe", .read)) == nil { try executor.run(.create("probe", zeros: 0)) }
+      try executor.run([.write("probe", [1], at: 0), .sync("probe")])
+    } catch {
+      if LogError(error).code != .diskFull, !error.isOutOfDescriptors { problem = "\(error)" }
+    }
+    state.withLock { $0.problem = problem }
+  }
+}
