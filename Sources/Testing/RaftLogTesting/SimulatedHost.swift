@@ -149,12 +149,16 @@ package final class SimulatedHost: NodeHost {
       self, at: UInt64(seconds) * 1_000_000_000 + UInt64(nanoseconds), as: .timer, work)
   }
 
-  package func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool {
-    guard isUp else { return false }
+  /// Returns the time that a work item takes, in nanoseconds.
+  func randomDuration(of lane: HostLane) -> UInt64 {
     let jitterMax = lane == .writer ? 1000 : 50 as UInt64
     let delay = lane == .writer ? world.writeDelay(of: id) : 0
-    let duration = (10 + world.nextRandom() % jitterMax) * Self.microsecond + delay
-    let now = world.now
+    return (10 + world.nextRandom() % jitterMax) * Self.microsecond + delay
+  }
+
+  package func execute(on lane: HostLane, _ work: @escaping @Sendable () -> Void) -> Bool {
+    guard isUp else { return false }
+    let (duration, now) = (randomDuration(of: lane), world.now)
     let end = state.withLock { state in
       let end = max(state.laneBusyUntil[lane] ?? 0, now) + duration
       state.laneBusyUntil[lane] = end
@@ -280,7 +284,8 @@ package final class SimulatedHost: NodeHost {
   package func announce() {
     let links = state.withLock { $0.links }
     for (peer, link) in links.sorted(by: { $0.key < $1.key }) {
-      if let other = link.host { _ = startHandshake(other, expecting: peer) }
+      guard let other = link.host else { continue }
+      if other.isUp { _ = startHandshake(other, expecting: peer) } else { dropConnection(peer) }
     }
   }
 

@@ -11,7 +11,7 @@ package final class SimulatedTasks: TaskExecutor {
   private let host: SimulatedHost
   private let jobCount = Atomic(0)
 
-  init(in world: SimulatedWorld) { host = SimulatedHost(0, in: world) }
+  package init(in world: SimulatedWorld) { host = SimulatedHost(0, in: world) }
 
   /// The number of times that a task has become runnable.
   var wakeups: Int { jobCount.load(ordering: .relaxed) }

@@ -24,15 +24,9 @@ package import SimulatedIO
 ///
 /// Use a cluster from one test, and from the closures that the test passes to it. It runs those
 /// closures one step at a time.
-public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
+public final class TestCluster<Node: TestableNode>: TestEnvironment, @unchecked Sendable {
   private typealias Member = SimulatedMachines.Member
 
-  /// The seed with which the cluster was created.
-  public let seed: UInt64
-  package let tasks: SimulatedTasks
-  package let world: SimulatedWorld
-  /// The faults that `runWithFaults` has injected.
-  var faultLog: [String] = []
   var outputs: OutputComparison { machines.outputs }
   private let initialIDs: [NodeID]
   private let makeNode: (NodeConfiguration) throws -> Node
@@ -75,12 +69,10 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
     nodes: Int, seed: UInt64, in world: SimulatedWorld,
     node: @escaping (NodeConfiguration) throws -> Node
   ) throws {
-    self.seed = seed
-    self.world = world
-    tasks = SimulatedTasks(in: world)
     initialIDs = (0..<max(nodes, 0)).map { NodeID($0 + 1) }
     makeNode = node
     (origin, machines) = (nil, SimulatedMachines())
+    super.init(seed: seed, in: world, tasks: SimulatedTasks(in: world))
     guard nodes > 0 else { throw error(.invalidArgument, "a cluster needs at least one node") }
     for id in initialIDs { try start(id, on: SimulatedDisk()) }
   }
@@ -88,8 +80,8 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   private init<Other>(
     _ other: TestCluster<Other>, node: @escaping (NodeConfiguration) throws -> Node
   ) {
-    (seed, world, tasks, initialIDs) = (other.seed, other.world, other.tasks, other.initialIDs)
-    (origin, machines, makeNode) = (other, other.machines, node)
+    (origin, machines, makeNode, initialIDs) = (other, other.machines, node, other.initialIDs)
+    super.init(seed: other.seed, in: other.world, tasks: other.tasks)
   }
 
   /// Returns the same cluster with another program, to test an upgrade.
@@ -164,9 +156,6 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
   /// Whether another value started the node. Two programs can have the same type of node.
   func needsUpgrade(_ id: NodeID) -> Bool { machines.starters[id] != ObjectIdentifier(self) }
 
-  /// Returns the simulated address of a node, for use with `ClusterNode.add`.
-  public func address(of node: NodeID) -> String { SimulatedWorld.address(of: node).address }
-
   /// Starts a new node with an empty disk. To make the node a member, call `ClusterNode.add` on the
   /// leader.
   public func join(_ node: NodeID) throws {
@@ -222,34 +211,7 @@ public final class TestCluster<Node: TestableNode>: @unchecked Sendable {
     try start(node, on: member(node).disk.afterProcessCrash())
   }
 
-  /// Partitions a node from all other nodes, in both directions, until `heal()` is called.
-  public func isolate(_ node: NodeID) { world.isolate(node) }
-
-  /// Removes all network partitions.
-  public func heal() { world.heal() }
-
-  /// Lengthens the round trip between any two nodes by `delay`, which replaces the previous value.
-  public func setRoundTripDelay(_ delay: Duration) {
-    world.setNetworkDelay(delay.simulatedNanoseconds / 2)
-  }
-
-  /// Lengthens each synced write of a node's log by `delay`, which replaces the previous value. The
-  /// delay also applies after a restart.
-  public func setWriteDelay(_ delay: Duration, of node: NodeID) {
-    world.setWriteDelay(delay.simulatedNanoseconds, of: node)
-  }
-
-  // MARK: Errors
-
-  func error(_ code: SimulationError.Code, _ message: String, cause: (any Error)? = nil)
-    -> SimulationError
-  {
-    SimulationError(
-      code: code, message: message, seed: seed, faults: faultLog, underlyingError: cause)
-  }
-
-  /// An error for the first node that has failed, if there is one.
-  var nodeFailure: SimulationError? {
+  package override var nodeFailure: SimulationError? {
     for id in nodes {
       guard case .failure(let cause)? = anyNode(id).outcome else { continue }
       return error(.nodeFailed, "node \(id) failed: \(cause)", cause: cause)

@@ -48,9 +48,14 @@ def test_backups(seeds):
     simulate("backups", seeds(300), "--require-coverage")
 
 
-def test_runtime_is_reproducible_across_processes(seeds):
+def test_groups(seeds):
+    simulate("groups", seeds(200), "--require-coverage")
+
+
+@pytest.mark.parametrize("simulator", ["runtime", "groups"])
+def test_simulation_is_reproducible_across_processes(seeds, simulator):
     def trace_hash(threads):
-        report = simulate("runtime", seeds(40), "--threads", threads).stdout
+        report = simulate(simulator, seeds(40), "--threads", threads).stdout
         return next(line for line in report.splitlines() if line.startswith("trace hash"))
 
     assert trace_hash(1) == trace_hash(2)

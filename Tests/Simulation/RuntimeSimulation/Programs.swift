@@ -24,6 +24,12 @@ final class Programs: @unchecked Sendable {
     self.end = UInt64(end / .nanoseconds(1))
   }
 
+  /// Gives all nodes the same program.
+  convenience init(_ oracle: RuntimeOracle, version: Int) {
+    self.init(oracle, seed: 0, changingUntil: .zero)
+    for id in NodeID(1)...9 { versions[id] = (version, version, version) }
+  }
+
   /// Calls `create` with `Registers.supportedVersion` set to the node's next version.
   func start<Node>(_ id: NodeID, _ create: () -> Node) -> Node {
     let first = random.pick([1, 1, 2, Self.newest, Self.newest])

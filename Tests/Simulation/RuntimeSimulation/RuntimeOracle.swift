@@ -57,6 +57,8 @@ final class RuntimeOracle: @unchecked Sendable {
   var messageDelayMax = 0
   /// The last time at which a node installed a snapshot or ran out of space, in nanoseconds.
   private var lastPinOverride: UInt64?
+  /// The oracle of the run, if this one observes only one of its groups.
+  private var parent: (oracle: RuntimeOracle, group: String)?
   private let trace: ((String) -> Void)?
   private let actionLog: ((String) -> Void)?
   private var history: [LinearizabilityChecker<RegisterModel>.Operation] = []
@@ -77,6 +79,11 @@ final class RuntimeOracle: @unchecked Sendable {
     self.actionLog = actionLog
   }
 
+  init(of group: String, in parent: RuntimeOracle) {
+    (world, result, trace, actionLog) = (parent.world, RunResult(actions: []), nil, nil)
+    self.parent = (parent, group)
+  }
+
   /// All keys allocated so far, including those that the clients no longer use.
   private var keys: Range<Int> { unresolvedWrites.indices }
   var logger: Logger { Logger(label: "raftlog") { _ in Handler(oracle: self) } }
@@ -91,6 +98,7 @@ final class RuntimeOracle: @unchecked Sendable {
   func count(_ event: RuntimeEvent) { result.counts[event] += 1 }
 
   func note(_ description: @autoclosure () -> String) {
+    if let parent { return parent.oracle.note("\(parent.group): \(description())") }
     hash(world.now)
     trace?("\(timestamp): \(description())")
   }
@@ -105,6 +113,7 @@ final class RuntimeOracle: @unchecked Sendable {
   }
 
   func recordViolation(_ description: String) {
+    if let parent { parent.oracle.recordViolation("\(parent.group): \(description)") }
     if isPassing { result.violation = "at \(timestamp): \(description)" }
   }
 

@@ -15,7 +15,10 @@ where Machine.Command == [Int], Machine.Output == Int {
   private let origin = Origin()
 
   /// The `Registers.origin` that every read must see, once it is known.
-  private final class Origin { var value: Int? }
+  private final class Origin {
+    var value: Int?
+    var databases: [NodeID: RegisterDatabase] = [:]
+  }
 
   /// Passes a different initial state at each start of each node.
   init(_ programs: Programs) where Machine == Registers {
@@ -34,14 +37,14 @@ where Machine.Command == [Int], Machine.Output == Int {
   init(_ programs: Programs, seed: UInt64) where Machine == RegisterDatabase {
     self.programs = programs
     var random = SplitMix64(seed: seed)
-    var databases: [NodeID: RegisterDatabase] = [:]
     create = { [origin] configuration in
-      let adopts = configuration.join.isEmpty && configuration.members.count == 1
+      let adopts =
+        configuration.group == nil && configuration.join.isEmpty && configuration.members.count == 1
       let database =
-        (random.oneIn(8) ? nil : databases[configuration.id])
+        (random.oneIn(8) ? nil : origin.databases[configuration.id])
         ?? RegisterDatabase(origin: adopts && origin.value == nil ? 1 : 0)
       database.rollBack(random.next(below: 4))
-      databases[configuration.id] = database
+      origin.databases[configuration.id] = database
       return Node(database, codec: Registers.codec, configuration: configuration)
     }
     readRegisters = { try await $0.read(consistency: $1) { $0.registers } }
@@ -62,6 +65,9 @@ where Machine.Command == [Int], Machine.Output == Int {
   func makeNode(_ configuration: NodeConfiguration) -> Node {
     programs.start(configuration.id) { create(configuration) }
   }
+
+  /// Deletes the database of a node whose directory is new.
+  func deleteDatabase(of node: NodeID) { origin.databases[node] = nil }
 
   func excuses(_ error: any Error, of node: NodeID) -> Bool { programs.excuses(error, of: node) }
 
@@ -101,7 +107,7 @@ where Machine.Command == [Int], Machine.Output == Int {
     return values + [UInt64(versionSum)]
   }
 
-  private func perform(
+  func perform(
     _ call: RuntimeOracle.Call, key: String? = nil, on node: Node, _ oracle: RuntimeOracle
   ) async
     -> RuntimeOracle.Outcome

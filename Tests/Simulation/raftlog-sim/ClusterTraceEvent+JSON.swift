@@ -107,7 +107,7 @@ extension JSONWriter {
       field("type", "repairReply")
       field("first", reply.first)
       field("compacted", reply.compacted)
-    case .comparison: field("type", "comparison")
+    case .runtime: field("type", "runtime")
     }
   }
 

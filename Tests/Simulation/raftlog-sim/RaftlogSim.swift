@@ -9,6 +9,6 @@ struct RaftlogSim: ParsableCommand {
     subcommands: [
       StorageCommand.self, FlipsCommand.self, SectorsCommand.self, ImagesCommand.self,
       RepairsCommand.self, CoresCommand.self, ClusterCommand.self, RuntimeCommand.self,
-      BackupsCommand.self, ScenarioCommand.self, WorkloadCommand.self,
+      BackupsCommand.self, GroupsCommand.self, ScenarioCommand.self, WorkloadCommand.self,
     ])
 }

@@ -1,8 +1,19 @@
 public import LogFormat
-import Raft
-public import RaftLog
+import RaftLog
 
-extension TestCluster {
+/// The simulated clock, tasks and network of a `TestCluster` or of `TestHosts`.
+public class TestEnvironment: @unchecked Sendable {
+  /// The seed with which the cluster was created.
+  public let seed: UInt64
+  package let tasks: SimulatedTasks
+  package let world: SimulatedWorld
+  /// The faults that `runWithFaults` has injected.
+  var faultLog: [String] = []
+
+  init(seed: UInt64, in world: SimulatedWorld, tasks: SimulatedTasks) {
+    (self.seed, self.world, self.tasks) = (seed, world, tasks)
+  }
+
   /// The simulated time after which a synchronous request fails.
   private static var requestTimeout: Duration { .seconds(60) }
   /// The real time that `run` allows for work on other threads before it reports a timeout.
@@ -117,66 +128,37 @@ extension TestCluster {
           + "of the nodes is running and connected")
   }
 
-  // MARK: Requests
+  // MARK: Network and disks
 
-  /// Runs the simulation until a leader has committed its entire log and can reach a majority.
-  ///
-  /// - Returns: The ID of the leader.
-  /// - Throws: `SimulationError` if there is no such leader after 60 seconds of simulated time.
-  public func leader() throws -> NodeID { try wait { [self] in try await findLeader() } }
+  /// Returns the simulated address of a node, for use with `ClusterNode.add`.
+  public func address(of node: NodeID) -> String { SimulatedWorld.address(of: node).address }
 
-  /// Waits for a leader. Returns it, or a running node of this program if the leader has another.
-  private func defaultNode() throws -> NodeID {
-    let leader = try leader()
-    guard let id = ([leader] + nodes).first(where: { isUp($0) && runsThisProgram($0) }) else {
-      throw error(.invalidArgument, "no node runs this program; restart a node with it first")
-    }
-    return id
+  /// Partitions a node from all other nodes, in both directions, until `heal()` is called.
+  public func isolate(_ node: NodeID) { world.isolate(node) }
+
+  /// Removes all network partitions.
+  public func heal() { world.heal() }
+
+  /// Lengthens the round trip between any two nodes by `delay`, which replaces the previous value.
+  public func setRoundTripDelay(_ delay: Duration) {
+    world.setNetworkDelay(delay.simulatedNanoseconds / 2)
   }
 
-  func findLeader() async throws -> NodeID {
-    while true {
-      for id in nodes where isUp(id) {
-        let node = anyNode(id)
-        guard let status = try? await node.status(), status.role == .leader,
-          status.commit == status.last.index,
-          (try? await node.preparedRuntime.attemptLinearizableRead()) != nil
-        else { continue }
-        return id
-      }
-      try await sleep(for: .milliseconds(10))
-    }
+  /// Lengthens each synced write of a node's log by `delay`, which replaces the previous value. The
+  /// delay also applies after a restart.
+  public func setWriteDelay(_ delay: Duration, of node: NodeID) {
+    world.setWriteDelay(delay.simulatedNanoseconds, of: node)
   }
 
-  /// Performs a command, and runs the simulation until the node has applied it.
-  ///
-  /// - Parameters:
-  ///   - command: The command to apply.
-  ///   - idempotencyKey: See `ReplicatedStateMachine.perform`.
-  ///   - node: The node that receives the command, or `nil` to wait for a leader and use it.
-  /// - Returns: The state machine's output.
-  /// - Throws: The errors of `ReplicatedStateMachine.perform`, or `SimulationError` after 60
-  ///   seconds of simulated time.
-  @discardableResult
-  public func perform<Machine>(
-    _ command: Machine.Command, idempotencyKey: String? = nil, on node: NodeID? = nil
-  ) throws -> Machine.Output where Node == ReplicatedStateMachine<Machine> {
-    let node = self[try node ?? defaultNode()]
-    return try wait { try await node.perform(command, idempotencyKey: idempotencyKey) }
+  // MARK: Errors
+
+  func error(_ code: SimulationError.Code, _ message: String, cause: (any Error)? = nil)
+    -> SimulationError
+  {
+    SimulationError(
+      code: code, message: message, seed: seed, faults: faultLog, underlyingError: cause)
   }
 
-  /// Performs a linearizable read of a state machine in memory. Read a database inside `run`.
-  ///
-  /// - Parameters:
-  ///   - node: The node to read from, or `nil` to wait for a leader and use it.
-  ///   - body: Extracts a value from the state machine.
-  /// - Returns: The result of `body`.
-  /// - Throws: The errors of `ReplicatedStateMachine.read`, or `SimulationError` after 60 seconds
-  ///   of simulated time.
-  public func read<Machine: StateMachine, Value: Sendable>(
-    on node: NodeID? = nil, _ body: @escaping @Sendable (Machine) throws -> Value
-  ) throws -> Value where Node == ReplicatedStateMachine<Machine> {
-    let node = self[try node ?? defaultNode()]
-    return try wait { try await node.read(body) }
-  }
+  /// An error for the first node that has failed, if there is one.
+  package var nodeFailure: SimulationError? { nil }
 }

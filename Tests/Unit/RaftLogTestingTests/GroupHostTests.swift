@@ -1,0 +1,306 @@
+import LogArchive
+import LogBuffers
+import LogFormat
+import Raft
+import RaftLog
+import RaftLogTesting
+import SimulatedIO
+import SimulatedStorage
+import Testing
+
+/// The hazards of hosted groups that `raftlog-sim groups` does not reach, or reaches rarely.
+@Suite struct GroupHostTests {
+  private typealias Hosts = TestHosts<ReplicatedLog<Bytes>>
+
+  /// Runs `body` on hosts whose group `a` has one entry and sleeps.
+  private func withHosts(
+    _ count: Int = 3, members: Set<NodeID> = [1, 2, 3],
+    configure: @escaping (inout HostConfiguration) -> Void = { _ in },
+    store: SimulatedArchiveStore? = nil,
+    _ body: @escaping @Sendable (Hosts) async throws -> Void
+  ) async throws {
+    let hosts = try Hosts(hosts: count) {
+      var configuration = $0
+      configure(&configuration)
+      return GroupHost(configuration) {
+        var node = $0
+        node.archive = store.map { ArchiveOptions(store: $0) }
+        return ReplicatedLog(configuration: node)
+      }
+    }
+    try await hosts.run(timeout: .seconds(1000)) {
+      try await hosts[1].create("a", members: members).append([1])
+      try await hosts.sleep(for: .seconds(5))
+      #expect(hosts[1].status()?.replicas.map(\.state) == [.asleep])
+      try await body(hosts)
+    }
+  }
+
+  private func code(_ body: () async throws -> some Any) async -> GroupError.Code? {
+    do { _ = try await body() } catch { return (error as? GroupError)?.code }
+    return nil
+  }
+
+  private func leader(_ hosts: Hosts) -> NodeID {
+    hosts[1].status()!.replicas[0].leadership!.leader!
+  }
+
+  private func entryCount(_ host: GroupHost<ReplicatedLog<Bytes>>, in name: String = "a")
+    async throws -> Int
+  {
+    var count = 0
+    for try await _ in try await host.group(name)!.entries() { count += 1 }
+    return count
+  }
+
+  @Test func namesAndMembersAreValidated() async throws {
+    try await withHosts { hosts in
+      for name in [
+        "", ".", "..", "../a", "a/b", "a@1", "é", "a\0", String(repeating: "a", count: 129),
+      ] {
+        #expect(await code { try await hosts[1].group(name) } == .invalidName)
+        #expect(await code { try await hosts[1].create(name, members: [1]) } == .invalidName)
+      }
+      #expect(await code { try await hosts[1].group("A") } == .unknownGroup)
+      #expect(await code { try await hosts[1].create("b", members: [1, 9]) } == .invalidRequest)
+      #expect(await code { try await hosts[1].create("b", members: [2]) } == .noReplica)
+      #expect(await code { try await hosts[1].removeHost(2) } == .invalidRequest)
+      #expect(await code { try await hosts[1].drainHost(2) } == .invalidRequest)
+      try await hosts[1].delete("a")
+      #expect(await code { try await hosts[1].group("a") } == .unknownGroup)
+    }
+  }
+
+  @Test func sleepingGroupsAddNoTimersOrMessages() async throws {
+    try await withHosts { hosts in
+      func idleCost() async throws -> Int {
+        func total() -> Int { SimulatedWorld.CostKind.allCases.map(hosts.world.count).reduce(0, +) }
+        try await hosts.sleep(for: .seconds(20))
+        let before = total()
+        try await hosts.sleep(for: .seconds(30))
+        return total() - before
+      }
+      let before = try await idleCost()
+      for i in 0..<30 {
+        try await hosts[1].create("g\(i)", members: [1, 2, 3]).setRetention(bytes: 1 << 20)
+      }
+      #expect(try await idleCost() < before * 101 / 100)
+    }
+  }
+
+  @Test func wokenLeaderHasNoLeaseAndInventsNoContact() async throws {
+    try await withHosts(configure: { $0.options.raft.clockDriftMax = 0 }) { hosts in
+      let node = try await hosts[leader(hosts)].group("a")!
+      try await hosts.sleep(for: .seconds(20))
+      hosts.isolate(leader(hosts))
+      let read = hosts.start { try await node.preparedRuntime.attemptLinearizableRead() }
+      try await hosts.sleep(for: .seconds(1))
+      let status = try await node.status()!
+      #expect(status.role == .leader && status.peers.allSatisfy { !$0.isResponsive })
+      #expect((try? await read.value) == nil)
+    }
+  }
+
+  @Test func oneCutLinkDoesNotDeposeASleepingLeader() async throws {
+    try await withHosts { hosts in
+      let (leader, before) = (leader(hosts), hosts[leader(hosts)].status()!.replicas[0].leadership)
+      hosts.world.separate(leader, from: leader % 3 + 1)
+      try await hosts.sleep(for: .seconds(30))
+      #expect(hosts[leader].status()!.replicas[0].leadership == before)
+    }
+  }
+
+  @Test func retentionAndArchivingContinueDuringSleep() async throws {
+    let store = SimulatedArchiveStore()
+    try await withHosts(store: store) { hosts in
+      let log = try await hosts[1].group("a")!
+      try await log.setRetention(age: .seconds(100))
+      let index = try await log.append([2])
+      func archived() throws -> LogIndex { try Archive(store: store).catalog().lastIndex }
+      try await hosts.sleep(for: .seconds(80))
+      #expect(try hosts[1].status()?.replicas[0].state == .asleep && archived() == index)
+      try await hosts.sleep(for: .seconds(30))
+      #expect(try await entryCount(hosts[1]) == 0)
+    }
+  }
+
+  @Test func scrubRepairsASleepingGroup() async throws {
+    try await withHosts(configure: { $0.options.scrubCycle = .seconds(60) }) { hosts in
+      let log = try await hosts[1].group("a")!
+      for _ in 0..<20 { try await log.append([2]) }
+      try await hosts.sleep(for: .seconds(10))
+      let disk = hosts.platform(of: 1).disks[log.configuration.directory]!
+      let name = try disk.list().first { $0.name.hasSuffix(".wal") }!.name
+      try disk.open(name, .update).write([1, 2, 3], at: 8300)
+      try await hosts.sleep(for: .seconds(130))
+      #expect(disk.state.entries[name] == nil)
+      #expect(try await entryCount(hosts[1]) == 21)
+    }
+  }
+
+  @Test func sleepKeepsTheEvidenceOfARollback() async throws {
+    try await withHosts { hosts in
+      let (leader, victim) = (leader(hosts), leader(hosts) % 3 + 1)
+      let (other, path) = (
+        6 - leader - victim, try await hosts[victim].group("a")!.configuration.directory
+      )
+      let old = hosts.platform(of: victim).disks[path]!.afterProcessCrash()
+      hosts.isolate(other)
+      try await hosts[leader].group("a")!.append([2])
+      try await hosts.sleep(for: .seconds(20))
+      hosts.kill(victim)
+      hosts[disksOf: victim][path] = old
+      try hosts.restart(victim)
+      let node = try await hosts[victim].group("a")!
+      while try await node.status()?.lossRecord == nil, hosts.now < .seconds(28) {
+        try await hosts.sleep(for: .microseconds(100))
+      }
+      #expect(try await node.status()?.lossRecord != nil)
+    }
+  }
+
+  @Test func groupRestartsWithoutAQuorumOfTheHosts() async throws {
+    try await withHosts(5) { hosts in
+      for id in hosts.hosts { hosts.cutPower(of: id) }
+      for id in NodeID(1)...2 { try hosts.restart(id) }
+      try await hosts[1].group("a")!.append([2])
+      #expect(try await entryCount(hosts[2]) == 2)
+      #expect(await code { try await hosts[1].create("b", members: [1]) } == .unavailable)
+    }
+  }
+
+  @Test func nameStaysTakenWhileAQuorumHasMissedTheDeletion() async throws {
+    try await withHosts(5) { hosts in
+      for a in NodeID(1)...2 { for b in NodeID(3)...5 { hosts.world.separate(a, from: b) } }
+      #expect(await code { try await hosts[4].delete("a") } == .unavailable)
+      #expect(await code { try await hosts[4].create("a", members: [4]) } == .unavailable)
+      hosts.kill(1)
+      try await hosts[4].removeHost(1)
+      try await hosts[4].create("a", members: [2, 3, 4])
+      hosts.heal()
+      try await hosts.sleep(for: .seconds(10))
+      #expect(try await entryCount(hosts[2]) == 0)
+    }
+  }
+
+  @Test func missingDirectoryNeverBecomesAnEmptyGroup() async throws {
+    try await withHosts(members: [1]) { hosts in
+      let path = try await hosts[1].group("a")!.configuration.directory
+      hosts.kill(1)
+      let disk = hosts[disksOf: 1].removeValue(forKey: path)
+      try hosts.restart(1)
+      #expect(await code { try await hosts[1].create("a", members: [1]) } == .replicaFailed)
+      hosts.platform(of: 1).disks[path] = disk
+      try await hosts.sleep(for: .seconds(10))
+      #expect(try await entryCount(hosts[1]) == 1)
+    }
+  }
+
+  @Test func memberThatKnowsNoneOfItsPeersIsFoundAfterALateStart() async throws {
+    try await withHosts(5) { hosts in
+      hosts.kill(3)
+      try await hosts[1].setMembers(of: "a", to: [3, 4, 5])
+      try await hosts.sleep(for: .seconds(10))
+      try hosts.restart(3)
+      hosts.platform(of: 3).stalls["a"] = [.background: hosts.world.now + 5_000_000_000]
+      #expect(try await entryCount(hosts[3]) == 1)
+    }
+  }
+
+  @Test(arguments: ["a@", "directory"]) func logThatIsDeletedDuringSleepIsCopiedAgain(name: String)
+    async throws
+  {
+    try await withHosts { hosts in
+      for id in hosts.hosts {
+        let disk = hosts.platform(of: id).disks.first { $0.key.contains(name) }!.value
+        for file in try disk.list() { try disk.remove(file.name) }
+        try await hosts.sleep(for: .seconds(20))
+      }
+      #expect(try await entryCount(hosts[1]) == 1)
+      #expect(try await hosts[3].placement(of: "a").isSettled)
+    }
+  }
+
+  @Test func directoriesThatTheHostsDoNotKnowAreNeitherServedNorDeleted() async throws {
+    try await withHosts(1, members: [1]) { hosts in
+      let old = hosts.platform(of: 1).disks["host1/directory"]!.afterProcessCrash()
+      let first = try await hosts[1].group("a")!.configuration
+      try await hosts[1].delete("a")
+      let second = try await hosts[1].create("a", members: [1]).configuration.directory
+      hosts.kill(1)
+      // The list is rolled back, and the second group is also put in the place of the first.
+      hosts[disksOf: 1]["host1/directory"] = old
+      let paths = [second, first.directory, "host1/old-\(first.group!)"]
+      for path in paths { hosts[disksOf: 1][path] = hosts[disksOf: 1][second]!.afterProcessCrash() }
+      for name in ["b", "c"] {
+        try hosts.restart(1)
+        #expect(await code { try await hosts[1].group("a") } == .replicaFailed)
+        try await hosts[1].create(name, members: [1]).append([1])
+      }
+      #expect(paths.allSatisfy { hosts.platform(of: 1).disks[$0] != nil })
+    }
+  }
+
+  @Test func backupCoversAGroupThatIsMovingAway() async throws {
+    try await withHosts(members: [1]) { hosts in
+      hosts.kill(2)
+      let move = hosts.start { try await hosts[1].move("a", from: 1, to: 2) }
+      try await hosts.sleep(for: .seconds(5))
+      #expect(
+        await code { try await hosts[1].backUp { _ in throw CancellationError() } }
+          == .incompleteBackup)
+      #expect(
+        await code { try await hosts[1].importGroup("a", from: "copy", members: [1]) }
+          == .groupExists)
+      move.cancel()
+    }
+  }
+
+  @Test func disabledReplicaDoesNotStart() async throws {
+    try await withHosts(configure: { $0.disabledGroups = $0.id == 3 ? ["b"] : [] }) { hosts in
+      try await hosts[1].create("b", members: [1, 2, 3]).append([1])
+      #expect(await code { try await hosts[3].group("b") } == .replicaFailed)
+      #expect(hosts[3].status()?.replicas.map(\.state) == [.asleep, .disabled])
+    }
+  }
+
+  @Test(arguments: [15, 16]) func blockedGroupsDoNotStopTheOthers(count: Int) async throws {
+    try await withHosts(1, members: [1]) { hosts in
+      for i in 0..<count {
+        let log = try await hosts[1].create("g\(i)", members: [1])
+        try await log.append([1])
+        for lane in HostLane.essential {
+          hosts.platform(of: 1).stalls["g\(i)", default: [:]][lane] =
+            hosts.world.now + 200_000_000_000
+          log.preparedRuntime.host.execute(on: lane) {}
+        }
+      }
+      try await hosts.sleep(for: .seconds(10))
+      try await hosts[1].group("a")!.append([2])
+      try await hosts[1].group("a")!.takeSnapshot()
+      #expect(hosts.now < .seconds(100))
+      #expect(hosts[1].readiness().isReady == (count < 16))
+    }
+  }
+
+  @Test func groupsShareOneDiskAndRecoverFromFillingIt() async throws {
+    try await withHosts(1, members: [1]) { hosts in
+      let platform = hosts.platform(of: 1)
+      platform.capacity = 16 << 20
+      var (random, last) = (SplitMix64(seed: 1), [LogIndex](repeating: 0, count: 2))
+      let payload = Bytes((0..<40_000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+      let logs = try await [hosts[1].create("b", members: [1]), hosts[1].create("c", members: [1])]
+      for _ in 0..<300 {
+        for i in 0..<2 { last[i] = (try? await logs[i].append(payload)) ?? last[i] }
+        try await hosts.sleep(for: .milliseconds(50))
+      }
+      #expect((220..<400).contains(last[0] + last[1]))
+      #expect(platform.disks.values.allSatisfy { $0.diskFullErrors == 0 })
+      #expect(await code { try await hosts[1].create("d", members: [1]) } == .diskFull)
+      try await hosts.sleep(for: .seconds(10))
+      try await logs[0].trim(before: last[0])
+      try await hosts.sleep(for: .seconds(10))
+      for log in logs { try await log.append(payload) }
+    }
+  }
+}
