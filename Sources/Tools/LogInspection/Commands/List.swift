@@ -28,6 +28,10 @@ struct List: InspectCommand {
       try archive.list(to: report)
       return .clean
     }
+    if let host = try HostInspection(options) {
+      _ = try host.summarize(depth: deep ? .full : .batchIndexes, listsAll: true, to: report)
+      return .clean
+    }
     let inspection = try Inspection(options.path, depth: deep ? .full : .batchIndexes)
     let segments = try inspection.effective.summaries()
     let files = try inspection.auxiliaryFiles()

@@ -29,6 +29,11 @@ struct Verify: InspectCommand {
         try printVerdict(status, isLive: false, findings: findings, to: report)
         return status
       }
+      if let host = try HostInspection(options) {
+        let (status, findings) = try host.summarize(depth: .full, listsAll: false, to: report)
+        try printVerdict(status, isLive: host.isLive, findings: findings, to: report)
+        return status
+      }
       assessment = try Assessment(options.path, depth: .full, label: "verifying")
     } catch {
       let failure = CommandFailure(error)
