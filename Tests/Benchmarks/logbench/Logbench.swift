@@ -20,7 +20,7 @@ struct Logbench: ParsableCommand {
     abstract: "Benchmarks raftlog and compares it with raw device performance.",
     subcommands: [
       All.self, Wal.self, Cluster.self, Failover.self, Recover.self, CatchUp.self,
-      Streams.self, Cost.self, ReplayOnce.self, CostOnce.self,
+      Streams.self, Groups.self, GroupHostProcess.self, Cost.self, ReplayOnce.self, CostOnce.self,
     ])
 
   static func main() {

@@ -202,3 +202,11 @@ def test_all_compares_a_measurement_with_its_target():
 def test_all_skips_a_target_whose_reference_program_is_missing():
     result = logbench("all --quick --only reads --redis no-such-program")
     assert has_line(result.stdout, "not measured.*no-such-program")
+
+
+@pytest.mark.linux
+@pytest.mark.extended
+def test_groups_reports_each_measure():
+    output = logbench("groups --groups 4 --snapshot 8 --rounds 1").stdout
+    assert has_line(output, "^writes per second, 4 x 256 clients +[1-9]")
+    assert has_line(output, "^threads +[1-9]")
