@@ -28,6 +28,8 @@ let package = Package(
       name: "Feed", dependencies: ["ExampleSupport", raftLog, arguments, lifecycle]),
     .executableTarget(
       name: "JobQueue", dependencies: ["JobStore", "ExampleSupport", raftLog, arguments, lifecycle]),
+    .executableTarget(
+      name: "Shards", dependencies: ["ExampleSupport", raftLog, arguments, lifecycle]),
     .target(name: "JobStore", dependencies: [raftLog, grdb]),
     .target(name: "ExampleSupport", dependencies: [raftLog, arguments, lifecycle]),
     .testTarget(

@@ -25,7 +25,7 @@ def examples(session_directory):
     built = REPOSITORY / (PREBUILT or ".build/release")
     directory = session_directory / "examples"
     directory.mkdir()
-    for name in ("Ledger", "Feed", "JobQueue", "ExamplesPackageTests.xctest"):
+    for name in ("Ledger", "Feed", "JobQueue", "Shards", "ExamplesPackageTests.xctest"):
         if (built / name).is_file():
             shutil.copy(built / name, directory)
     return directory

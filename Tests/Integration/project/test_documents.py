@@ -64,7 +64,9 @@ def test_cited_identifiers_exist():
     assert unknown == []
 
 
-@pytest.mark.parametrize("document", ["Guides/Embedding.md", "Reference.docc/Raft*.md"])
+@pytest.mark.parametrize(
+    "document", ["Guides/Embedding.md", "Guides/Groups.md", "Reference.docc/Raft*.md"]
+)
 def test_embedding_documents_quote_the_examples(document):
     example = " ".join(read(*EXAMPLES).split())
     snippets = re.findall(r"(?s)```swift\n(.*?)```", read(f"Docs/{document}"))

@@ -7,10 +7,11 @@ import ServiceLifecycle
 /// A line that starts with a slash is a cluster command. The service passes every other line to
 /// a closure.
 public struct Console: Service {
-  private let node: ClusterNode
+  private let node: ClusterNode?
   private let handle: @Sendable (String) async throws -> Void
 
-  public init(_ node: ClusterNode, handle: @escaping @Sendable (String) async throws -> Void) {
+  public init(_ node: ClusterNode? = nil, handle: @escaping @Sendable (String) async throws -> Void)
+  {
     self.node = node
     self.handle = handle
   }
@@ -27,14 +28,18 @@ public struct Console: Service {
 
     for await line in lines.cancelOnGracefulShutdown() {
       do {
-        if line.hasPrefix("/") { try await administer(line) } else { try await handle(line) }
+        if let node, line.hasPrefix("/") {
+          try await administer(node, line)
+        } else {
+          try await handle(line)
+        }
       } catch {
         Console.write("error: \(error)")
       }
     }
   }
 
-  private func administer(_ line: String) async throws {
+  private func administer(_ node: ClusterNode, _ line: String) async throws {
     let words = line.split(separator: " ").map(String.init)
     switch (words[0], words.count, words.dropFirst().first.flatMap { NodeID($0) }) {
     case ("/add", 2, _):
