@@ -5,21 +5,21 @@ import Synchronization
 ///
 /// A failed write to the log halts the node, but `EMFILE` and `ENFILE` leave the disk unchanged and
 /// end when a socket or file is closed. Until then, the node reports a stalled disk.
-final class RetryingDirectory: StorageDirectory {
-  private let base: any StorageDirectory
+final class RetryingDirectory: ForwardingDirectory {
+  let directory: any StorageDirectory
   private let sleep: @Sendable (Duration) -> Void
   private let report: @Sendable (StorageError) -> Void
   private let isWaitingEnabled = Atomic(true)
 
   /// - Parameters:
-  ///   - base: The directory to wrap.
+  ///   - directory: The directory to wrap.
   ///   - sleep: Blocks the calling thread.
   ///   - report: Called once for each operation that has to wait.
   init(
-    _ base: any StorageDirectory, sleep: @escaping @Sendable (Duration) -> Void,
+    _ directory: any StorageDirectory, sleep: @escaping @Sendable (Duration) -> Void,
     report: @escaping @Sendable (StorageError) -> Void
   ) {
-    self.base = base
+    self.directory = directory
     self.sleep = sleep
     self.report = report
   }
@@ -44,25 +44,15 @@ final class RetryingDirectory: StorageDirectory {
     }
   }
 
-  var path: String { base.path }
-
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
-    try retrying { () throws(StorageError) in try base.open(name, access) }
+    try retrying { () throws(StorageError) in try directory.open(name, access) }
   }
 
   func list() throws(StorageError) -> [FileInfo] {
-    try retrying { () throws(StorageError) in try base.list() }
+    try retrying { () throws(StorageError) in try directory.list() }
   }
 
   func sync(_ subdirectory: String?) throws(StorageError) {
-    try retrying { () throws(StorageError) in try base.sync(subdirectory) }
+    try retrying { () throws(StorageError) in try directory.sync(subdirectory) }
   }
-
-  func rename(_ from: String, to: String) throws(StorageError) {
-    try base.rename(from, to: to)
-  }
-  func remove(_ name: String) throws(StorageError) { try base.remove(name) }
-  func makeDirectory(_ name: String) throws(StorageError) { try base.makeDirectory(name) }
-  func lock() throws(StorageError) -> any DirectoryLock { try base.lock() }
-  func isLocked() throws(StorageError) -> Bool { try base.isLocked() }
 }

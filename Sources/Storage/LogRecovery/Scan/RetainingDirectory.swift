@@ -4,7 +4,7 @@ import Synchronization
 
 /// Keeps the segments of a scan open, so that a reader in another process can finish with them after
 /// a writer, which may start later, has repacked and deleted them.
-final class RetainingDirectory: StorageDirectory {
+final class RetainingDirectory: ForwardingDirectory {
   private struct State {
     var files: [SegmentName: any StorageFile] = [:]
     /// Whether the scan is still running, so that any segment may be needed.
@@ -12,10 +12,10 @@ final class RetainingDirectory: StorageDirectory {
   }
 
   private let filesMax = DescriptorLimit.current / 8
-  private let base: any StorageDirectory
+  let directory: any StorageDirectory
   private let state = Mutex(State())
 
-  init(_ base: any StorageDirectory) { self.base = base }
+  init(_ directory: any StorageDirectory) { self.directory = directory }
 
   /// Closes the files that the writer will not repack, so that compaction can free their space.
   func finishScan(of manifest: ManifestState?) {
@@ -31,8 +31,8 @@ final class RetainingDirectory: StorageDirectory {
   }
 
   func list() throws(StorageError) -> [FileInfo] {
-    let files = try base.list()
-    guard state.withLock({ $0.isScanning }), try base.isLocked() else { return files }
+    let files = try directory.list()
+    guard state.withLock({ $0.isScanning }), try directory.isLocked() else { return files }
     // A long scan reaches the newest segments last.
     let names = files.filter(\.isRegular).compactMap { SegmentName($0.name) }
     for name in names.sorted(by: { $0.sequence < $1.sequence }).suffix(filesMax) {
@@ -43,10 +43,10 @@ final class RetainingDirectory: StorageDirectory {
 
   func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     guard access == .read, let segment = SegmentName(name) else {
-      return try base.open(name, access)
+      return try directory.open(name, access)
     }
     do {
-      let file = try base.open(name, access)
+      let file = try directory.open(name, access)
       state.withLock { state in
         guard state.isScanning else { return }
         state.files[segment] = file
@@ -70,16 +70,7 @@ final class RetainingDirectory: StorageDirectory {
   }
 
   func currentSegments() -> [SegmentRecord]? {
-    let copies = ManifestHeader.names.compactMap { try? ManifestCopy.read($0, in: base).scan }
+    let copies = ManifestHeader.names.compactMap { try? ManifestCopy.read($0, in: directory).scan }
     return copies.max { $0.lastEditNumber < $1.lastEditNumber }?.state.segments
   }
-
-  var path: String { base.path }
-  var freeBytes: UInt64 { base.freeBytes }
-  func rename(_ from: String, to: String) throws(StorageError) { try base.rename(from, to: to) }
-  func remove(_ name: String) throws(StorageError) { try base.remove(name) }
-  func makeDirectory(_ name: String) throws(StorageError) { try base.makeDirectory(name) }
-  func sync(_ subdirectory: String?) throws(StorageError) { try base.sync(subdirectory) }
-  func lock() throws(StorageError) -> any DirectoryLock { try base.lock() }
-  func isLocked() throws(StorageError) -> Bool { try base.isLocked() }
 }

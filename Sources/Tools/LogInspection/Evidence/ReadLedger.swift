@@ -35,43 +35,33 @@ final class ReadLedger: Sendable {
     }
   }
 
-  private final class Directory: StorageDirectory {
-    private let base: any StorageDirectory
+  private final class Directory: ForwardingDirectory {
+    let directory: any StorageDirectory
     private let ledger: ReadLedger
 
-    init(_ base: any StorageDirectory, _ ledger: ReadLedger) {
-      (self.base, self.ledger) = (base, ledger)
+    init(_ directory: any StorageDirectory, _ ledger: ReadLedger) {
+      (self.directory, self.ledger) = (directory, ledger)
     }
 
     func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
-      let file = try base.open(name, access)
+      let file = try directory.open(name, access)
       return access == .read ? File(file, "\(path)/\(name)", ledger) : file
     }
-
-    var path: String { base.path }
-    var freeBytes: UInt64 { base.freeBytes }
-    func list() throws(StorageError) -> [FileInfo] { try base.list() }
-    func rename(_ from: String, to: String) throws(StorageError) { try base.rename(from, to: to) }
-    func remove(_ name: String) throws(StorageError) { try base.remove(name) }
-    func makeDirectory(_ name: String) throws(StorageError) { try base.makeDirectory(name) }
-    func sync(_ subdirectory: String?) throws(StorageError) { try base.sync(subdirectory) }
-    func lock() throws(StorageError) -> any DirectoryLock { try base.lock() }
-    func isLocked() throws(StorageError) -> Bool { try base.isLocked() }
   }
 
-  private final class File: StorageFile {
-    private let base: any StorageFile
+  private final class File: ForwardingFile {
+    let file: any StorageFile
     private let path: String
     private let ledger: ReadLedger
 
-    init(_ base: any StorageFile, _ path: String, _ ledger: ReadLedger) {
-      (self.base, self.path, self.ledger) = (base, path, ledger)
+    init(_ file: any StorageFile, _ path: String, _ ledger: ReadLedger) {
+      (self.file, self.path, self.ledger) = (file, path, ledger)
     }
 
     func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
       let range = offset..<offset + count
       do {
-        let bytes = try base.read(count, at: offset)
+        let bytes = try file.read(count, at: offset)
         ledger.files.withLock { $0[path, default: Reads()].succeeded.insert(contentsOf: range) }
         return bytes
       } catch {
@@ -79,14 +69,5 @@ final class ReadLedger: Sendable {
         throw error
       }
     }
-
-    func write(_ bytes: Bytes, at offset: Int) throws(StorageError) {
-      try base.write(bytes, at: offset)
-    }
-    func dropPageCache() { base.dropPageCache() }
-    func sync() throws(StorageError) { try base.sync() }
-    func size() throws(StorageError) -> Int { try base.size() }
-    func truncate(to size: Int) throws(StorageError) { try base.truncate(to: size) }
-    func extendWithZeros(to size: Int) throws(StorageError) { try base.extendWithZeros(to: size) }
   }
 }

@@ -1,15 +1,13 @@
 package import LogBuffers
-package import LogIO
 
 /// A wrapper that forwards operations to `directory` by default.
-///
-/// A test double that conforms to this protocol implements only the operations that it intercepts.
 package protocol ForwardingDirectory: StorageDirectory {
   var directory: any StorageDirectory { get }
 }
 
 extension ForwardingDirectory {
   package var path: String { directory.path }
+  package var freeBytes: UInt64 { directory.freeBytes }
 
   package func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     try directory.open(name, access)
@@ -41,6 +39,8 @@ extension ForwardingFile {
   package func write(_ bytes: Bytes, at offset: Int) throws(StorageError) {
     try file.write(bytes, at: offset)
   }
+  package var isDeleted: Bool { file.isDeleted }
+  package func dropPageCache() { file.dropPageCache() }
   package func sync() throws(StorageError) { try file.sync() }
   package func size() throws(StorageError) -> Int { try file.size() }
   package func truncate(to size: Int) throws(StorageError) { try file.truncate(to: size) }
