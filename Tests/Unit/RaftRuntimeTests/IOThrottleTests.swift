@@ -36,15 +36,16 @@ import Testing
 
   @Test func backgroundIOIsThrottledWhileLogIsWritten() {
     #expect(sleepTime(after: .milliseconds(5)) == .zero)
-    throttle.recordLogWrite()
+    throttle.recordLogWrite(taking: .milliseconds(35))
     #expect(sleepTime(after: .milliseconds(5)) == .milliseconds(20))
     // The sleep is capped, so that a disk stall does not cause an even longer pause.
     #expect(sleepTime(after: .seconds(5)) == .milliseconds(250))
+    #expect(sleepTime(after: .milliseconds(5)) == .milliseconds(10))
     #expect(sleepTime(after: .milliseconds(5)) == .zero)
   }
 
   @Test func bypassDisablesThrottling() {
-    throttle.recordLogWrite()
+    throttle.recordLogWrite(taking: .milliseconds(35))
     throttle.setBypassed(true)
     #expect(sleepTime(after: .milliseconds(5)) == .zero)
     throttle.setBypassed(false)

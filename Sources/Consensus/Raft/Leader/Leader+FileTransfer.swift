@@ -73,7 +73,7 @@ extension Leader {
       return
     }
     peers[i].updateFileTransfer(outgoing)
-    peers[i].throttle.recordAck(at: server.now)
+    peers[i].throttle.recordAck(at: server.now, load)
     replicate(i, &server)
   }
 

@@ -2,14 +2,14 @@ import LogFormat
 
 /// Paces file transfers to a follower so that they do not starve client writes.
 ///
-/// Chunks are sent in bursts, with pauses that keep the transfer active for about one sixth of the
-/// time. A burst lasts until it is fully acknowledged, so its duration reflects the speed and load
-/// of the network and both disks.
+/// Chunks are sent in bursts, which last until they are acknowledged. The pause after a burst is
+/// five times as long as writers waited during it, so a transfer gets at least a sixth of the time.
 ///
 /// A pause ends early if the transfer rate would otherwise fall below twice the log's growth rate.
 /// The leader ignores the throttle while no clients are writing.
 struct Throttle {
-  private var burstStart = Duration.zero
+  /// The value of `ProposalLoad.waitingTime` at the start of the burst.
+  private var waitingAtBurstStart = Duration.zero
   /// The value of `ProposalLoad.bytes` at the start of the burst.
   private var loadAtBurstStart = 0
   /// The number of bytes sent in the current burst.
@@ -17,7 +17,6 @@ struct Throttle {
   /// The time at which the pause after the current burst ends, unless log growth ends it early.
   private(set) var pauseEnd = Duration.zero
 
-  /// The length of a pause as a multiple of the preceding burst's duration.
   private static let pauseFactor = 5
   /// Limits the pause after a burst that was unusually slow, for example because of a disk stall.
   private static let pauseMax = Duration.milliseconds(250)
@@ -32,7 +31,7 @@ struct Throttle {
       guard now >= pauseEnd || (load.bytes - self.loadAtBurstStart) * 2 >= burstBytes else {
         return false
       }
-      burstStart = now
+      waitingAtBurstStart = load.waitingTime(at: now)
       burstBytes = 0
       self.loadAtBurstStart = load.bytes
     }
@@ -41,7 +40,8 @@ struct Throttle {
     return true
   }
 
-  mutating func recordAck(at now: Duration) {
-    pauseEnd = now + min((now - burstStart) * Self.pauseFactor, Self.pauseMax)
+  mutating func recordAck(at now: Duration, _ load: ProposalLoad) {
+    let waited = load.waitingTime(at: now) - waitingAtBurstStart
+    pauseEnd = now + min(waited * Self.pauseFactor, Self.pauseMax)
   }
 }

@@ -87,10 +87,10 @@ final class NodeIO: Sendable {
     // Call the host directly, because `run` would allocate two more closures for every append.
     host.execute(on: HostLane(lane)) { [self] in
       let start = host.now
-      if lane == .writer { throttle.recordLogWrite() }
       let failure = diskLanes[lane.rawValue].execute(job, on: lane, now: start)
       if lane == .writer {
         let end = host.now
+        throttle.recordLogWrite(taking: end - start)
         reporter.recordWrite(end - start)
         slowestWrite.withLock { $0 = max($0 ?? .zero, end - submittedAt) }
       }

@@ -167,7 +167,8 @@ import Testing
   ///   - bytes: The size of the proposal made every 10 ms, or `nil` for no load.
   ///   - dutyCycle: The expected percentage of 10 ms ticks in which chunks are in flight.
   @Test(
-    arguments: [(nil, 90...100), (1, 12...20), (50_000, 90...100)] as [(Int?, ClosedRange<Int>)])
+    arguments: [(nil, 90...100), (1, 90...100), (2, 12...20), (50_000, 90...100)]
+      as [(Int?, ClosedRange<Int>)])
   func snapshotTransferIsThrottledUnderWriteLoad(_ bytes: Int?, _ dutyCycle: ClosedRange<Int>)
     throws
   {
@@ -179,12 +180,17 @@ import Testing
     var (ticks, busy) = (0, 0)
     while cluster[3].applied < 22, ticks < 2000 {
       if let bytes { _ = cluster.propose(1, bytes: bytes) }
-      cluster.deliver { $0.chunkReply == nil }
-      let replies = cluster.inFlight.count
+      // A write of one byte commits at once, and the others take a tick.
+      func isFast(_ message: Envelope) -> Bool {
+        message.chunkReply == nil && (message.from != 2 || bytes == 1)
+      }
+      cluster.deliver { isFast($0) }
+      let replies = cluster.messages(from: 3, to: 1).count
       if busy > 0 || replies > 0 { ticks += 1 }
       if replies > 0 { busy += 1 }
       // Chunks are acknowledged after 10 ms.
-      cluster.advanceTime(.milliseconds(10)) { $0.chunkReply == nil }
+      cluster.advanceTime(.milliseconds(10)) { isFast($0) }
+      cluster.deliver { $0.from == 2 }
       for _ in 0..<replies { cluster.deliverOne { $0.chunkReply != nil } }
     }
     #expect(cluster[3].applied >= 22 && cluster.violation == nil)
