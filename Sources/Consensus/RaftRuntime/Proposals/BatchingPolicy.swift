@@ -16,7 +16,12 @@ package struct BatchingPolicy {
   /// The lower bound of `interval` and the upper bound of `clientWait`.
   private static let baseDelay = Duration.milliseconds(2)
 
-  private var inFlight = 0
+  /// From this size, two overlapping batches are faster than one of twice the size.
+  private static let overlappingRequestsMin = 64
+
+  private var (inFlight, requestsInFlight) = (0, 0)
+  /// The size of each of two batches that share the clients, if there are enough clients.
+  private var half: Int?
   private var (lastProposalTime, lastCompletionTime) = (Duration.zero, Duration.zero)
   /// `interval` is the time to leave between proposals while a batch is in flight. `clientWait` is
   /// how long to wait for `expectedRequests` while no batch is in flight. Both are derived from the
@@ -51,6 +56,7 @@ package struct BatchingPolicy {
     if inFlight >= Self.inFlightMax { return .capacity }
     if inFlight > 0 {
       let deadline = lastProposalTime + interval
+      if let half, now < deadline { return .requests(count: half, until: deadline) }
       return now < deadline ? .pacing(until: deadline) : .ready
     }
     let deadline = lastCompletionTime + clientWait
@@ -70,6 +76,7 @@ package struct BatchingPolicy {
     }
     expectedRequests = 0
     inFlight += 1
+    requestsInFlight += count
     lastProposalTime = now
   }
 
@@ -77,11 +84,14 @@ package struct BatchingPolicy {
   package mutating func batchCompleted(
     _ count: Int, proposedAt: Duration, queued: Int, at now: Duration
   ) {
+    let share = (requestsInFlight + queued) / 2
+    half = share < Self.overlappingRequestsMin ? nil : share
     inFlight -= 1
+    requestsInFlight -= count
     lastCompletionTime = now
     interval = max(Self.baseDelay, (now - proposedAt) / Self.inFlightMax)
     clientWait = min((now - proposedAt) / 2, Self.baseDelay)
     if backoff.skipRound() { return }
-    expectedRequests = count + queued
+    expectedRequests = half ?? count + queued
   }
 }
