@@ -21,6 +21,10 @@ public struct Restore: Sendable {
   /// The `NodeConfiguration.clusterName` with which that node will run. An archive does not record
   /// the name of its cluster.
   public var clusterName: String?
+  /// Whether a standalone log omits the entries that were trimmed at the time of its last backup.
+  ///
+  /// A trim has no index, so by default a restore undoes it, and can be larger than the original.
+  public var skipsTrimmedEntries = false
   /// A command for the state machine to apply after the restored entries.
   package var finalCommand: Bytes?
   /// The time that `index` stands for.
@@ -87,7 +91,7 @@ public struct Restore: Sendable {
   private func findBase(in catalog: ArchiveCatalog, after cause: ArchiveError? = nil)
     throws(ArchiveError) -> ArchiveObject
   {
-    if let base = catalog.base(for: index) {
+    if let base = catalog.base(for: index, skipsTrimmedEntries: skipsTrimmedEntries) {
       guard let time, base.kind == .start, base.last.index == index
       else { return base }
       let reason =

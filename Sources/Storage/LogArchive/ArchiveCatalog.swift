@@ -108,10 +108,13 @@ public struct ArchiveCatalog: Sendable {
   }
 
   /// Returns the base for restoring `index`: the newest snapshot, or else the oldest start.
-  public func base(for index: LogIndex) -> ArchiveObject? {
+  ///
+  /// With `skipsTrimmedEntries`, the newest start takes the place of the oldest.
+  public func base(for index: LogIndex, skipsTrimmedEntries: Bool = false) -> ArchiveObject? {
     let usable = bases.lazy.filter { points(from: $0)?.contains(index) == true }
     // No entry records a trim, so it may be later than `index`, or that of a copy of the log.
-    return usable.last { $0.kind == .snapshot } ?? usable.first
+    return usable.last { $0.kind == .snapshot }
+      ?? (skipsTrimmedEntries ? usable.last : usable.first)
   }
 
   /// Returns the last restore point at or before `index`, or else the first one after it.

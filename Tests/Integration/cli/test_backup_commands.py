@@ -282,3 +282,10 @@ def test_repeated_restore_keeps_a_log_that_was_put_back(source):
     assert "delete only restore.unfinished" in restore("--to-index", 3, status=Exit.USAGE).stderr
     shutil.rmtree("restored/restore.unfinished")
     assert Log("restored").read().stdout == source.read().stdout
+
+
+def test_restore_can_skip_trimmed_entries(source):
+    raftlog("trim", "--data", source, "--through", 2)
+    backup(source)
+    restore("--skip-trimmed")
+    assert Log("restored").read().stdout == source.read().stdout

@@ -44,14 +44,13 @@ import Testing
     let cluster = try TestCluster(nodes: 1) { [store] in
       var configuration = $0
       configuration.archive = ArchiveOptions(store: store)
-      configuration.archive?.unarchivedBytesMax = 600_000
-      configuration.options.raft.tailBytesKept = 0
+      configuration.archive?.unarchivedBytesMax = 800_000
       return ReplicatedLog(codec: Blobs.codec, configuration: configuration)
     }
     for i in 0..<600 {
       cluster.host(of: 1).stall(.archive, until: cluster.world.now + 700_000_000)
       try await cluster.run {
-        try await cluster[1].trim(before: max(cluster[1].append(Blobs.set(0)), 21) - 20)
+        try await cluster[1].trim(before: max(cluster[1].append(Blobs.set(0)), 5) - 4)
         if i.isMultiple(of: 15) { try await cluster[1].takeSnapshot() }
       }
       cluster.advance(by: .milliseconds(100))

@@ -39,6 +39,9 @@ struct RestoreCommand: RaftlogCommand {
     transform: LogTime.parse)
   var toTime: LogTime?
 
+  @Flag(help: "Omit the entries that a standalone log has trimmed, so that it fits where it did.")
+  var skipTrimmed = false
+
   @OptionGroup var history: HistoryOption
 
   @Option(help: "The node's ID in the new cluster.")
@@ -77,6 +80,7 @@ struct RestoreCommand: RaftlogCommand {
     let isServer = try archive.holdsKeyspace(catalog)
     var restore = Restore(from: archive, catalog: catalog)
     (restore.id, restore.address) = (id, address)
+    restore.skipsTrimmedEntries = skipTrimmed
     restore.clusterName = clusterName?.description
     if isServer { restore.finalCommand = SessionReset(time: wallClockNow()).encoded }
     if let toIndex { restore.index = toIndex }
