@@ -9,6 +9,9 @@ public enum Compression: Sendable, Hashable, CaseIterable {
   case none
   /// Uses LZ4 whenever it makes the batch smaller.
   case lz4
+  /// Like `lz4`, but up to four times as slow, because it also finds short repetitions between
+  /// incompressible parts. Data that is rewritten in larger batches then keeps its size.
+  case thorough
 }
 
 /// Encodes consecutive entries into a `Batch`.
@@ -140,14 +143,22 @@ package struct BatchBuilder: ~Copyable {
     let limit: Int
     switch compression {
     case .none: return nil
-    case .lz4: limit = raw - 1
+    case .lz4, .thorough: limit = raw - 1
     case .automatic: limit = raw >= 4096 ? raw - raw / 8 : 0
     }
-    guard limit > 0, compression == .lz4 || isLikelyCompressible else { return nil }
+    guard limit > 0, compression != .automatic || isLikelyCompressible else { return nil }
+    guard compression == .thorough, let pieces = compressed(limit: limit, inPieces: true) else {
+      return compressed(limit: limit)
+    }
+    if let whole = compressed(limit: pieces.count - Self.payloadOffset) { return whole }
+    return pieces
+  }
+
+  private func compressed(limit: Int, inPieces: Bool = false) -> ByteWriter? {
     var packed = ByteWriter(capacity: Self.payloadOffset + limit + table.count + Layout.page)
     packed.fill(0, count: Self.payloadOffset)
     let payload = writer.span.extracting(Self.payloadOffset..<writer.count)
-    guard LZ4.compress(payload, into: &packed, limit: limit) else { return nil }
+    guard LZ4.compress(payload, into: &packed, limit: limit, inPieces: inPieces) else { return nil }
     return packed
   }
 }

@@ -6,12 +6,16 @@ enum LZ4 {
   /// Compresses `bytes` and appends the result to `writer`.
   ///
   /// - Returns: `false`, with nothing appended, if the result would exceed `limit` bytes.
-  static func compress(_ bytes: RawSpan, into writer: inout ByteWriter, limit: Int) -> Bool {
+  static func compress(
+    _ bytes: RawSpan, into writer: inout ByteWriter, limit: Int, inPieces: Bool = false
+  ) -> Bool {
     let initialCount = writer.count
     unsafe writer.appendUninitialized(limit: limit) { output in
       let written = unsafe bytes.withUnsafeBytes { source in
-        unsafe LZ4_compress_default(
-          source.baseAddress, output.baseAddress, CInt(source.count), CInt(limit))
+        let (count, limit) = (CInt(source.count), CInt(limit))
+        return unsafe inPieces
+          ? raftlog_lz4_compress_pieces(source.baseAddress, output.baseAddress, count, limit)
+          : raftlog_lz4_compress(source.baseAddress, output.baseAddress, count, limit)
       }
       return Int(max(written, 0))
     }

@@ -70,6 +70,12 @@ public struct SpaceReport: Hashable, Sendable {
     max(freeBytes, promisedBytes) > SpaceUse.deletion.reservedBytes(step: stepBytes)
   }
 
+  /// Lends deletions half of the space for a reset. A leader does so at the start of its term, so a
+  /// restart helps if useless deletions have filled a log that the cleaner cannot shrink.
+  package mutating func allowFinalDeletions(_ use: SpaceUse) {
+    if use == .deletion { unusedBytes += Self.resetBytes / 2 }
+  }
+
   /// Returns the most that entries of `bytes` take from `freeBytes`, if they also add `stateBytes`.
   package func cost(of use: SpaceUse, bytes: Int, stateBytes: Int) -> Int {
     let isCopied = countsSnapshots && (use == .growth || use == .records)

@@ -3,12 +3,14 @@
 import contextlib
 import itertools
 import os
+import random
 import shutil
 import signal
 
 import pytest
 import redis
 
+from harness.faults import overwrite
 from harness.process import TIMEOUT, raftlog
 
 pytestmark = pytest.mark.slow
@@ -185,8 +187,16 @@ def test_cluster_without_inodes_says_so_and_serves_reads(network):
     for node in network:
         network.wait_until(lambda node=node: "no free inodes" in node.stderr, "the error")
     network.wait_until_ready()
-    network.retry_on_election(lambda: fill(network[1], shared_event))
-    # One node may have had no room for the last entry that the other two committed.
+
+    # One node may have no room for the last entries that the other two commit. A write on that node
+    # then has an unknown outcome.
+    def rejects_writes():
+        with pytest.raises(redis.ResponseError) as error:
+            for _ in range(5000):
+                network[1].call("SET", "new", os.urandom(30_000))
+        return "MISCONF" in str(error.value)
+
+    network.wait_until(rejects_writes, "a rejected write")
     network.wait_until(
         lambda: [node.try_call("GET", "old") for node in network].count("value") >= 2, "reads"
     )
@@ -230,3 +240,43 @@ def test_one_transaction_cannot_fill_the_margin_with_consumers(network):
     streams = ("COUNT", 1, "STREAMS", *range(70), *[0] * 70)
     reads = [("XREADGROUP", "GROUP", "g", os.urandom(1000), *streams) for _ in range(70)]
     assert fill(node, lambda: reads) == 0
+
+
+def test_records_with_short_matches_do_not_grow_when_they_are_merged(cluster):
+    node = cluster.start("--log-max", 64 * MIB, size=1)[1]
+    words = [os.urandom(4) for _ in range(350)]
+    fill(node, lambda: [("XADD", "s", "*", "v", b"".join(random.choices(words, k=15_000)))])
+    live = live_bytes(node)
+    delete_nothing(node, 8 * MIB)
+    cluster.wait_until(lambda: live_bytes(node) < live + 2 * MIB, "the end of the cleaning")
+
+
+def test_stored_errors_of_transactions_stay_within_their_share(network):
+    network.create(1, volume_bytes=32 * MIB)
+    node = network.start(size=1)[1]
+    node.call("SET", "string", "value")
+    with contextlib.closing(redis.Redis(node.host, node.client_port, protocol=2)) as client:
+        sessions = [client.execute_command("RAFT", "SESSION") for _ in range(5000)]
+        fill(node, lambda: [("XADD", "queue", "*", "v", os.urandom(200_000))])
+        with pytest.raises(redis.ResponseError, match="MISCONF"):
+            for session in sessions:
+                transaction = client.pipeline().execute_command("RAFT", "SESSION", session, 1)
+                for _ in range(16):
+                    transaction.xdel("string", "1-1")
+                transaction.execute(raise_on_error=False)
+    assert node.call("DEL", "queue") == 1
+    wait_for_space(node)
+
+
+def test_restart_admits_a_deletion_after_a_corrupt_record_has_stopped_the_cleaner(network):
+    network.create(1, volume_bytes=32 * MIB)
+    node = network.start(size=1)[1]
+    fill(node, lambda: [("XADD", "queue", "*", "v", os.urandom(200_000))])
+    node.call("RAFT", "SNAPSHOT")
+    overwrite(node.log.segments()[0], 100_000, bytes(100))
+    for size in 20_000, 2000:
+        fill(node, lambda: [("DEL", os.urandom(size))])
+    node.stop()
+    node.start()
+    network.wait_until(lambda: node.try_call("DEL", "queue"), "the stream is deleted")
+    wait_for_space(node)

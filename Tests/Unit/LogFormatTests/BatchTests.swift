@@ -43,6 +43,23 @@ struct BatchTests {
     #expect(try codec(Bytes([1]), .lz4) == .none)
   }
 
+  @Test(arguments: [1, 7, 15, 37, 270, 5000])
+  func thoroughCompressionKeepsTheSizeOfMergedBatches(period: Int) throws {
+    func storedBytes(_ payload: [UInt8], _ compression: Compression) throws -> Int {
+      let sample = SampleBatch(SampleBatch.entries([Bytes(payload)]), compression: compression)
+      #expect(try sample.batch.entries() == sample.entries)
+      return try sample.batch.header.storedBytes
+    }
+    let noise = Sample.randomBytes(150_000).array
+    let repeats = stride(from: 100_000, through: noise.count - period, by: period).flatMap {
+      noise[$0..<$0 + period] + noise[$0..<$0 + period]
+    }
+    let merged = Array(noise[..<100_000]) + repeats
+    #expect(try storedBytes(merged, .thorough) < 103_000 + storedBytes(repeats, .automatic))
+    // These end near the end of a piece.
+    for count in 163_825...163_860 { _ = try storedBytes(Array(merged[..<count]), .thorough) }
+  }
+
   @Test func automaticCompressionSavesAtLeastAnEighth() throws {
     // Increase the share of random bytes until compression saves less than one eighth.
     var codecs: Set<Codec> = []

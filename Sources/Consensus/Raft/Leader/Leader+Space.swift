@@ -13,6 +13,7 @@ extension Leader {
       var report = ledger.report
       guard report.isLimited || report.isFull else { return .accept }
       if server.isCleanerBlocked, report.needsCleaning { report.promisedBytes = report.freeBytes }
+      if server.log.last.index < noopIndex + 8 { report.allowFinalDeletions(proposal.spaceUse) }
       let result = report.admission(
         of: proposal.spaceUse, bytes: proposal.bytes, stateBytes: proposal.stateBytes,
         pendingBytes: ledger.pendingBytes, batchBytesMax: server.options.proposalBatchBytesMax)

@@ -177,7 +177,7 @@ extension Node {
         at: 1, term: 0, time: .epoch, group: group, engine.options.compression)
       effect = .send(Packet(envelope, batches: [batch]))
     case .chunk(let chunk):
-      let growth = (nextSnapshotBytes ?? 0) - (snapshots.newest?.bytes ?? 0)
+      let growth = nextSnapshotBytes.map { $0 - (snapshots.newest?.bytes ?? 0) } ?? 0
       switch sender.decide(
         on: chunk, growthBytes: growth, corruptSnapshot: repairer.corruptSnapshot, state)
       {
@@ -288,7 +288,7 @@ extension Node {
           ? engine.bytes(after: last) - engine.bytes(after: applied) : nil,
         lastSnapshotBytes: newest?.bytes ?? 0, retainsEntries: retention.firstIndex != nil,
         reclaimsSpace: reclaimsSpace,
-        isUrgent: budget.needsSnapshot || sender.needsFreshSnapshot, at: now)
+        isUrgent: budget.needsSnapshot || owesSnapshot || sender.needsFreshSnapshot, at: now)
     else { return }
     state.effects.append(.captureSnapshot)
   }

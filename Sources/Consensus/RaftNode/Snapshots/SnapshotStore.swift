@@ -16,6 +16,8 @@ struct SnapshotStore {
   /// The newest published snapshot.
   private(set) var newest: SnapshotInfo?
   private var older: [SnapshotName]
+  /// The size of the snapshot that `newest` has replaced since the node started.
+  private var previousBytes: Int?
   /// The snapshots that followers are receiving, which are not removed.
   var held: [SnapshotName] = []
   /// The UID of a snapshot that failed a scrub while it was the newest. When it is replaced, it is
@@ -33,8 +35,8 @@ struct SnapshotStore {
     self.older = older
   }
 
-  /// The number of published snapshots.
-  var count: Int { older.count + (newest == nil ? 0 : 1) }
+  /// The estimated size of the published snapshots other than the newest.
+  var olderBytes: Int { older.count * (previousBytes ?? newest?.bytes ?? 0) }
 
   // MARK: Taking a snapshot
 
@@ -89,6 +91,7 @@ struct SnapshotStore {
         quarantine(newest.name, suffix: "\(newest.uid)", on: &lane)
       } else {
         older.append(newest.name)
+        previousBytes = newest.bytes
       }
     }
     newest = info

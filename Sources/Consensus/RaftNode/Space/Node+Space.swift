@@ -20,6 +20,8 @@ struct SpaceState {
   var hasWriteFailed = false
   /// See `SpaceBudget.overdraftBytesMax`. It is set once the log has been replayed, and only falls.
   fileprivate var overdraftBytes: Int?
+  /// The last `NodeEvent.releaseSpace`: the entry that a snapshot must cover, and when it expires.
+  fileprivate var release: (index: LogIndex, end: Duration) = (0, .zero)
   fileprivate var checkedAppendedBytes = 0
   /// The growth after which the next check is due. A check is due at once if this is not positive.
   var bytesUntilCheck = 0
@@ -50,7 +52,10 @@ extension Node {
   /// See `RaftCore.needsCleaning`.
   package var needsCleaning: Bool { core.needsCleaning }
   /// The estimated size of the log and the published snapshots.
-  package var fileBytes: Int { engine.diskBytes + newestSnapshotBytes * snapshots.count }
+  package var fileBytes: Int { engine.diskBytes + newestSnapshotBytes + snapshots.olderBytes }
+
+  /// Whether another group waits for the space that a snapshot may free.
+  var owesSnapshot: Bool { now < space.release.end && snapshotIndex ?? 0 < space.release.index }
 
   /// Whether space may return without another entry.
   var isReclaiming: Bool {
@@ -68,9 +73,10 @@ extension Node {
 
   /// Whether there is space for the preallocated files, the fallback snapshot and the compacted log.
   private var allFilesFit: Bool {
-    space.fits(
-      logBytes: engine.diskBytes - engine.overheadBytes - space.headroomBytes,
-      snapshotBytes: newestSnapshotBytes * max(snapshots.count - 1, 0))
+    now >= space.release.end
+      && space.fits(
+        logBytes: engine.diskBytes - engine.overheadBytes - space.headroomBytes,
+        snapshotBytes: snapshots.olderBytes)
   }
 
   // MARK: Measuring
@@ -233,7 +239,7 @@ extension Node {
     sender.updateHold(within: space, bytesKept: schedule.policy.bytesKept, &state)
     compact(on: .spaceCheck(isNearlyFull: isNearlyFull))
     // Compaction does not remove the fallback snapshot while the entries after it are retained.
-    if isNearlyFull, repairer.corruptSnapshot == nil, newestSnapshotBytes > budget.toleranceBytes {
+    if isNearlyFull, repairer.corruptSnapshot == nil, snapshots.olderBytes > budget.toleranceBytes {
       state.snapshots.removeObsolete(logStart: .max, on: &state.snapshotLane)
     }
     if isLowOnSpace || wasHolding || sender.isHolding { takeSnapshotIfDue() }
@@ -250,6 +256,15 @@ extension Node {
     {
       state.engine.releaseUnusedSpace()
     }
+  }
+
+  /// See `NodeEvent.releaseSpace`. Repeated requests cause at most one snapshot in ten seconds.
+  mutating func releaseSpace() {
+    if now >= space.release.end {
+      let isSmall = space.neededLogBytes + newestSnapshotBytes < engine.options.initialSegmentBytes
+      space.release = (isSmall ? 0 : applied, now + .seconds(10))
+    }
+    checkSpace()
   }
 
   mutating func didMeasure(capacity: Int) {

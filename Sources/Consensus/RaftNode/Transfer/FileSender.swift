@@ -53,15 +53,17 @@ struct FileSender: ~Copyable {
   ///
   /// The entries since a large snapshot take a part of the quota that the entries written during
   /// the transfer are likely to need, so the transfer waits for a new snapshot. The wait counts as
-  /// a stall, which limits it.
+  /// a stall, which limits it. It also waits if the state has shrunk, because the follower may not
+  /// have room for the old one.
   mutating func decide(
     on chunk: FileChunk, growthBytes: Int, corruptSnapshot: UID?, _ node: borrowing NodeState
   ) -> Decision {
     let uid = chunk.file.uid
     if staleSnapshot == uid { return .keepWaiting }
-    if staleSnapshot == nil, chunk.offset == 0, let quota = node.engine.options.bytesMax,
-      uid == node.snapshots.newest?.uid, uid != freshSnapshot, chunk.file.bytes > quota / 4,
-      growthBytes > quota / 32,
+    let quota = node.engine.options.bytesMax ?? .max
+    let hasGrown = uid != freshSnapshot && chunk.file.bytes > quota / 4 && growthBytes > quota / 32
+    if staleSnapshot == nil, chunk.offset == 0, uid == node.snapshots.newest?.uid,
+      hasGrown || -growthBytes > chunk.file.bytes / 4,
       node.core.catchUpNeeds(at: node.now).filter({ $0.snapshot?.uid == uid }).map(\.received).max()
         == 0
     {

@@ -26,7 +26,7 @@ struct WriteDemand {
   private(set) var deliveryBytes = 0
   /// The number of groups and records that the commands look up, even if they change nothing.
   private(set) var lookupCount = 0
-  /// Whether the reply, which a session would store, can be large.
+  /// Whether the reply, which a session would store, can be larger than one number or error.
   private(set) var returnsValues = false
   private(set) var hasRecords = false
   /// Whether a command adds a session, an expiry time or a setting, which enlarges a snapshot.
@@ -56,15 +56,15 @@ struct WriteDemand {
 
   mutating func add(_ write: WriteCommand) {
     if write.canGrow { growth = .data }
+    if case .session(.perform(let inner, _)) = write { return add(inner) }
     writeCount += 1
-    if write.repliesWithStoredValue || writeCount > 16 { returnsValues = true }
+    if write.repliesWithStoredValue || writeCount > 1 { returnsValues = true }
     switch write {
     case .appendToStream: hasRecords = true
-    case .session(.open), .expire, .getAndExpire: addsMetadata = true
+    case .session, .expire, .getAndExpire: addsMetadata = true
     case .clear: clears = true
     // The value may have compressed better in the keyspace than it does as a stored reply.
     case .getAndDelete: returnsValues = true
-    case .session(.perform(let inner, _)): add(inner)
     case .readGroup(let read):
       growth = max(growth, read.addsPendingRecords ? .pendingRecords : .consumers)
       lookupCount += read.sources.count
