@@ -114,6 +114,12 @@ package final class NodeHandle: Sendable {
 
   package func wake() { loop.step(.wake) }
 
+  package func releaseSpace() {
+    loop.step(.releaseSpace)
+    // A node that sleeps must report what it has freed.
+    loop.stage.member?.sleep?.resumeTasks()
+  }
+
   package func alarmDidFire() {
     loop.stage.member?.sleep?.resumeTasks()
     loop.step(.deadline)

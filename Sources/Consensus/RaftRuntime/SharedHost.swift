@@ -31,5 +31,6 @@ package enum GroupOrigin: Sendable {
   /// The data directory must already have a log.
   case unknown
   /// A new directory founds the group if `founders` lists its incarnation, and otherwise joins it.
-  case known(UID, founders: [Member])
+  /// The group is known to have committed a configuration at `settledIndex`.
+  case known(UID, founders: [Member], settledIndex: LogIndex)
 }

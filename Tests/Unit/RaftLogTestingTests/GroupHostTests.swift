@@ -183,6 +183,19 @@ import Testing
     }
   }
 
+  @Test func removedHostsThatReturnDoNotServeADeletedGroup() async throws {
+    try await withHosts(5) { hosts in
+      for id in NodeID(1)...2 { hosts.kill(id) }
+      #expect(await code { try await hosts[4].delete("a") } == .unavailable)
+      for id in NodeID(1)...2 { try await hosts[4].removeHost(id) }
+      try await hosts[4].create("a", members: [3, 4, 5])
+      try await hosts.sleep(for: .seconds(60))
+      for id in NodeID(1)...2 { try hosts.restart(id) }
+      await #expect(throws: GroupError.self) { try await hosts[1].group("a")?.append([2]) }
+      #expect(hosts[1].readiness() == .removed)
+    }
+  }
+
   @Test func missingDirectoryNeverBecomesAnEmptyGroup() async throws {
     try await withHosts(members: [1]) { hosts in
       let path = try await hosts[1].group("a")!.configuration.directory
@@ -241,6 +254,90 @@ import Testing
     }
   }
 
+  @Test func listThatWasRolledBackDeletesNoGroupThatHasMoved() async throws {
+    try await withHosts(members: [1]) { hosts in
+      let old = hosts.hosts.map {
+        hosts.platform(of: $0).disks["host\($0)/directory"]!.afterProcessCrash()
+      }
+      try await hosts[1].setMembers(of: "a", to: [2, 3])
+      for (id, disk) in zip(hosts.hosts, old) {
+        hosts.kill(id)
+        hosts[disksOf: id]["host\(id)/directory"] = disk
+      }
+      for id in hosts.hosts { try hosts.restart(id) }
+      try await hosts.sleep(for: .seconds(30))
+      #expect(await code { try await hosts[1].group("a") } == .replicaFailed)
+      try await hosts[1].setMembers(of: "a", to: [2, 3])
+      #expect(try await entryCount(hosts[2]) == 1)
+    }
+  }
+
+  @Test func hostThatWasRolledBackDoesNotServeAGroupThatHasMoved() async throws {
+    try await withHosts(members: [1]) { hosts in
+      let old = hosts.platform(of: 1).disks.mapValues { $0.afterProcessCrash() }
+      try hosts.restart(1)
+      try await hosts[1].setMembers(of: "a", to: [2, 3])
+      hosts.kill(1)
+      hosts[disksOf: 1] = old
+      try hosts.restart(1)
+      try await hosts.sleep(for: .seconds(30))
+      #expect((try? await hosts[1].group("a")) == nil)
+      hosts.kill(1)
+      hosts[disksOf: 1]["host1/directory"] = nil
+      try hosts.restart(1)
+      try await hosts.sleep(for: .seconds(30))
+      #expect(hosts[1].readiness().isReady && hosts[1].status()!.replicas.isEmpty)
+    }
+  }
+
+  @Test(arguments: [[1, 2, 3], [2, 3]] as [Set<NodeID>])
+  func oldCopyOfASoleVoterDoesNotStart(movingThrough members: Set<NodeID>) async throws {
+    try await withHosts(members: [1]) { hosts in
+      let path = try await hosts[1].group("a")!.configuration.directory
+      let old = hosts.platform(of: 1).disks[path]!.afterProcessCrash()
+      for next in [members, [1, 2, 3]] { try await hosts[1].setMembers(of: "a", to: next) }
+      hosts.kill(1)
+      hosts[disksOf: 1][path] = old
+      try hosts.restart(1)
+      #expect(await code { try await hosts[1].group("a") } == .replicaFailed)
+    }
+  }
+
+  @Test func stuckMovesDelayNeitherOtherMovesNorDeletions() async throws {
+    try await withHosts(members: [1]) { hosts in
+      for i in 0..<30 { try await hosts[1].create("g\(i)", members: [1]).append([1]) }
+      let moves = (0..<30).map { i in
+        hosts.platform(of: 3).stalls["g\(i)"] = [.writer: hosts.world.now + 100_000_000_000]
+        return hosts.start { try await hosts[1].move("g\(i)", from: 1, to: 3) }
+      }
+      try await hosts.sleep(for: .seconds(2))
+      let start = hosts.now
+      #expect(try await hosts[3].group("g28") == nil)
+      try await hosts[1].move("a", from: 1, to: 2)
+      let deletion = hosts.start { try await hosts[1].delete("g29") }
+      while hosts[1].status()!.replicas.count > 29 { try await hosts.sleep(for: .seconds(1)) }
+      #expect(hosts.now - start < .seconds(5))
+      for task in moves + [deletion] { task.cancel() }
+    }
+  }
+
+  @Test func followerWithASmallDiskLearnsOfADeletion() async throws {
+    try await withHosts(configure: { $0.reserveBytes = 16 << 20 }) { hosts in
+      let (leader, small) = (leader(hosts), leader(hosts) % 3 + 1)
+      hosts.platform(of: small).capacity = 18 << 20
+      var random = SplitMix64(seed: 1)
+      let payload = Bytes((0..<40_000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+      for _ in 0..<600 {
+        try await hosts[leader].group("a")!.append(payload)
+        try await hosts.sleep(for: .milliseconds(20))
+      }
+      for i in 0..<30 { try await hosts[leader].create("g\(i)", members: [leader]) }
+      try await hosts[leader].delete("a")
+      try await hosts.sleep(for: .seconds(10))
+      try await hosts[small].create("b", members: [small]).append(payload)
+    }
+  }
+
   @Test func backupCoversAGroupThatIsMovingAway() async throws {
     try await withHosts(members: [1]) { hosts in
       hosts.kill(2)
@@ -280,6 +377,42 @@ import Testing
       try await hosts[1].group("a")!.takeSnapshot()
       #expect(hosts.now < .seconds(100))
       #expect(hosts[1].readiness().isReady == (count < 16))
+    }
+  }
+
+  @Test(arguments: [false, true]) func deletionsInIdleGroupsMakeRoomForAnother(restarts: Bool)
+    async throws
+  {
+    let hosts = try TestHosts(hosts: 1) {
+      GroupHost($0) {
+        ReplicatedStateMachine(
+          Blobs(), codec: CommandCodec(command: Blobs.codec, output: nil), configuration: $0)
+      }
+    }
+    hosts.platform(of: 1).capacity = 32 << 20
+    try await hosts.run(timeout: .seconds(1000)) {
+      func fill(_ names: [String]) async throws -> Int {
+        var counts = names.map { _ in 0 }
+        for i in (0..<250 * names.count).map({ $0 % names.count }) {
+          let node = try await hosts[1].create(names[i], members: [1])
+          if (try? await node.perform(Blobs.set(counts[i], bytes: 100_000))) != nil {
+            counts[i] += 1
+          }
+          try await hosts.sleep(for: .milliseconds(100))
+        }
+        return counts.reduce(0, +)
+      }
+      let total = try await fill(["a", "b", "c", "d"])
+      #expect((80..<160).contains(total))
+      for name in ["b", "c", "d"] {
+        for key in 0..<total / 3 { try await hosts[1].group(name)!.perform(Blobs.delete(key)) }
+      }
+      if restarts {
+        hosts.kill(1)
+        try hosts.restart(1)
+      }
+      try await hosts.sleep(for: .seconds(15))
+      #expect(try await fill(["a"]) > total * 4 / 5)
     }
   }
 

@@ -55,7 +55,8 @@ struct Shards: AsyncParsableCommand {
     case ("add", 2), ("get", 2):
       let key = words[1]
       guard let counters = try await host.group(shard(of: key)) else {
-        return "ask hosts \(try await host.placement(of: shard(of: key)).members)"
+        let placement = try await host.placement(of: shard(of: key))
+        return "ask hosts \(placement.members + placement.leaving)"
       }
       if words[0] == "add" { return "\(try await counters.perform(key))" }
       return "\(try await counters.read { $0.counts[key] ?? 0 })"

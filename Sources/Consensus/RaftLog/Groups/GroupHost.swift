@@ -130,6 +130,7 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
   // MARK: Groups
 
   /// Returns this host's replica of a group, or `nil` if the group is only on other hosts.
+  /// A replica that moves here counts once it is a voter.
   ///
   /// The call is cheap if the replica runs. Make it for each request, because a move or a failure
   /// stops the node.

@@ -61,6 +61,6 @@ public struct GroupPlacement: Hashable, Sendable {
 
   init(_ record: GroupRecord) {
     (group, members, isSettled) = (record.identity, record.hosts, record.isSettled)
-    leaving = record.replicas.map(\.host).filter { !record.hosts.contains($0) }
+    leaving = record.leaving
   }
 }

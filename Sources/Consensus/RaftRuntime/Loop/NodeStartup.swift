@@ -67,10 +67,10 @@ final class NodeStartup: @unchecked Sendable {
       return stored
     } then: { [self] stored in
       switch (stored, options.origin) {
-      case (.member, .known(let group, _)?), (.member(let group), _): open(group)
+      case (.member, .known(let group, _, _)?), (.member(let group), _): open(group)
       case (.bootstrapping(let file), nil):
         if options.join.isEmpty { bootstrap(file) } else { findCluster(file) }
-      case (.bootstrapping(let file), .known(let group, _)?):
+      case (.bootstrapping(let file), .known(let group, _, _)?):
         if let members = founders(with: file) { found(members, file) } else { join(group, file) }
       case (.bootstrapping, .unknown?): fail(.halted, "the log in \(options.path) was deleted")
       }
@@ -191,7 +191,7 @@ final class NodeStartup: @unchecked Sendable {
 
   /// Returns the founders in `options.origin`, if this directory is one of them.
   private func founders(with file: BootstrapFile) -> Configuration? {
-    guard case .known(_, let founders)? = options.origin,
+    guard case .known(_, let founders, _)? = options.origin,
       founders.contains(where: { $0.id == options.id && $0.incarnation == file.incarnation })
     else { return nil }
     return try? Configuration(founders)
@@ -369,6 +369,15 @@ final class NodeStartup: @unchecked Sendable {
         .invalidOptions,
         "\(options.path) is the directory of node \(owner.id), but this is node \(options.id); "
           + "start each node with its own directory")
+    }
+    // A sole voter writes the next configuration itself, and no peer could keep it from leading.
+    if case .known(_, _, let settled)? = options.origin, status.configuration.index < settled,
+      members.filter(\.suffrage.votes).map(\.incarnation) == [member.node.incarnation]
+    {
+      return fail(
+        .inconsistent,
+        "\(options.path) is an old copy that lacks the change of members at index \(settled); move it "
+          + "away and restart the host, or recover and import it if no other copy remains")
     }
     guard options.usesNetwork || members.map(\.id) == [options.id] else {
       return fail(

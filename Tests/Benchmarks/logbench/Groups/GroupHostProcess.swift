@@ -95,9 +95,9 @@ struct GroupHostProcess: ParsableCommand {
       for i in 0..<count {
         if i >= width { try await tasks.next() }
         tasks.addTask {
-          do { try await body(i) } catch let error as ReplicatedLogError
-            where error.mayHaveTakenEffect
-          { try await body(i) }
+          // The time includes the retries.
+          for _ in 0..<10 where (try? await body(i)) != nil { return }
+          try await body(i)
         }
       }
       try await tasks.waitForAll()

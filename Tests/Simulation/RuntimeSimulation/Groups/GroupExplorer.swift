@@ -8,7 +8,7 @@ package struct GroupExplorer: Explorer {
     enum Kind: CaseIterable {
       case crash, powerCut, blackout, gracefulRestart
       case isolate, separate, heal, stallLink, dropConnection, setRoundTrip, setWriteLatency
-      case stallLane, fillDisk, failSync, loseReplica
+      case stallLane, fillDisk, failSync, loseReplica, stepClock
       case create, delete, move, replaceHost, snapshot, compareReplicas
     }
 

@@ -254,6 +254,8 @@ where Machine.Command == [Int], Machine.Output == Int {
       platform.capacity = platform.disks.values.reduce(random.pick([0, 100_000])) {
         $0 + $1.usedBytes
       }
+    case .stepClock:
+      platform.host.setWallClockError(milliseconds: random.pick([-30, 0, 30]) * 86_400_000)
     case .failSync:
       faultyHosts.insert(id)
       platform.disks[path]?.failNextSync()

@@ -33,7 +33,9 @@ struct GroupDirectory: Codable, Sendable {
     /// The enrolled hosts stop waiting for the others.
     case found
     /// A leader has committed the wanted configuration.
-    case settle([GroupRecord.Replica], revision: Int)
+    case settle([GroupRecord.Replica], revision: Int, index: LogIndex)
+    /// A host has an unlisted replica, which it deletes once the group has settled again.
+    case confirm
     /// A host has deleted its replica of a deleted group.
     case drop(NodeID)
   }
@@ -153,10 +155,11 @@ struct GroupDirectory: Codable, Sendable {
         GroupRecord.ID(UID(initialConfiguration: $0))
       }
       record.isSettled = record.replicas.count == record.hosts.count
-    case .settle(let replicas, let revision):
+    case .confirm: (record.revision, record.isSettled) = (record.revision + 1, false)
+    case .settle(let replicas, let revision, let index):
       guard revision == record.revision, replicas == record.replicas else { return }
       record.replicas = replicas.filter { record.hosts.contains($0.host) }
-      (record.isSettled, record.source) = (true, nil)
+      (record.isSettled, record.settledIndex, record.source) = (true, index, nil)
     }
   }
 

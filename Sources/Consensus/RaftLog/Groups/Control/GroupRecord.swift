@@ -37,10 +37,15 @@ struct GroupRecord: Codable, Equatable, Sendable {
   var revision = 0
   /// Whether the group's voters are exactly `replicas`, on exactly `hosts`.
   var isSettled = false
+  /// The index of the configuration with which the group last settled.
+  var settledIndex: LogIndex = 0
   var isDeleted = false
 
   var identity: GroupIdentity { GroupIdentity(name: name, generation: generation) }
-  var origin: GroupOrigin? { groupID.map { .known($0.uid, founders: foundingMembers) } }
+  var origin: GroupOrigin? {
+    groupID.map { .known($0.uid, founders: foundingMembers, settledIndex: settledIndex) }
+  }
+  var leaving: [NodeID] { replicas.map(\.host).filter { !hosts.contains($0) } }
 
   var foundingMembers: [Member] {
     founders.map {

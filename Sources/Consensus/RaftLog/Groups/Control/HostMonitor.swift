@@ -48,7 +48,12 @@ final class HostMonitor: @unchecked Sendable {
     tickCount += 1
     let problem = checkLanes() ?? checkDisk(at: now, probes: isRound)
     runtime.record(problem)
-    let hosts = runtime.directory.withLock { $0.hosts }
+    let (hosts, removed) = runtime.directory.withLock { ($0.hosts, $0.removedHosts) }
+    if removed.contains(runtime.configuration.id)
+      || runtime.network.loads.values.contains(where: \.isReceiverRemoved)
+    {
+      runtime.recordRemoval()
+    }
     let sheds =
       problem != nil || hosts.contains { $0.id == runtime.configuration.id && $0.isDraining }
     load.acceptsLeaders = !sheds && runtime.readiness.isReady
@@ -57,18 +62,24 @@ final class HostMonitor: @unchecked Sendable {
       directory?.replica?.state.withLock {
         $0.leadership == nil ? nil : $0.identity?.incarnation.high
       } ?? 0
+    load.hasDirectoryLeader = directory?.replica?.state.withLock { $0.leadership?.leader } != nil
     if isRound {
       directory?.signal()
       let status = runtime.status
       load.leaderCount = status.leaderCount
       for (gauge, value) in gauges { gauge.record(value(status)) }
-      for supervisor in runtime.supervisors { supervisor.replica?.fireAlarmIfDue(at: now) }
+      let isFull = !runtime.budget.withLock { $0.hasRoomForGroup }
+      for replica in runtime.supervisors.compactMap(\.replica) {
+        replica.fireAlarmIfDue(at: now)
+        if isFull { replica.releaseSpace() }
+      }
       if sheds || runtime.configuration.balancesLeaders { transferLeaders(status, sheds: sheds) }
       // The handshakes measure the round trips.
       runtime.loop.announce()
     }
     runtime.network.tick(
-      load: load, hosts: hosts.compactMap { try? PeerAddress($0.id, at: $0.address) })
+      load: load, hosts: hosts.compactMap { try? PeerAddress($0.id, at: $0.address) },
+      removed: removed)
     runtime.loop.execute(at: now + runtime.electionTimeout / HostLink.silentTicksMax) { [self] in
       tick()
     }

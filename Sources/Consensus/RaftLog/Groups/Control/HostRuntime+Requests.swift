@@ -44,7 +44,13 @@ extension HostRuntime {
     }
   }
 
-  func openNode(named name: String) -> ClusterNode? { supervisor(named: name)?.openNode }
+  private func isMoving(_ group: GroupIdentity) -> Bool {
+    view(of: group)?.record.map { !$0.isSettled && !$0.leaving.isEmpty } ?? false
+  }
+
+  func openNode(named name: String) -> ClusterNode? {
+    supervisor(named: name).flatMap { isMoving($0.group) ? nil : $0.servingNode }
+  }
 
   func node(named name: String) async throws -> ClusterNode? {
     // The replica can leave while it starts, and another can take its name.
@@ -56,13 +62,18 @@ extension HostRuntime {
       var node: ClusterNode?
       try await wait {
         guard let supervisor = supervisor(named: name) else { return nil }
-        node = supervisor.openNode
+        node = supervisor.servingNode
         guard node == nil else { return nil }
         try requireHealthy(supervisor)
         supervisor.expedite()
-        return "group \(name) is still starting; a new one needs a majority of its members"
+        return doubt ?? "group \(name) is still starting; a new one needs a majority of its members"
       }
-      if let node { return node }
+      guard let node else { continue }
+      // During a move, requests belong on the voters.
+      guard isMoving(node.configuration.group!), let status = try? await node.status() else {
+        return node
+      }
+      return status.configuration.configuration.isVoter(configuration.id) ? node : nil
     }
     throw GroupError(.unavailable, "group \(name) keeps changing; try again")
   }
@@ -73,7 +84,8 @@ extension HostRuntime {
       supervisor.group.name, "group \(supervisor.group.name) on host \(configuration.id)"
     )
     if supervisor.isDisabled {
-      throw GroupError(.replicaFailed, "\(place) is disabled; use another host")
+      let cause = isRemoved ? ", because the host was removed" : ""
+      throw GroupError(.replicaFailed, "\(place) is disabled\(cause); use another host")
     }
     guard let error = supervisor.failure else { return }
     throw GroupError(.replicaFailed, "\(place) has failed: \(error)", failures: [name: error])

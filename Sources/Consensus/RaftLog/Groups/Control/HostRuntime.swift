@@ -16,8 +16,12 @@ final class HostRuntime: Sendable {
     var unvisited: Set<GroupIdentity>?
     /// Whether `directory` has been current since its node started.
     var hasCaughtUp = false
+    /// The same since the host started.
+    var hasEverCaughtUp = false
     /// Whether the log of the directory group was missing.
     var isRejoining = false
+    var isRemoved = false
+    var changes: [NodeID: Gate] = [:]
     var problem: Readiness?
     var isClosed = false
   }
@@ -32,7 +36,7 @@ final class HostRuntime: Sendable {
   let network: HostNetwork
   let budget: BargingMutex<HostBudget>
   let pacer: Pacer
-  let (starts, changes): (Gate, Gate)
+  let starts: Gate
   /// This host's copy of the directory group's state.
   let directory = BargingMutex(GroupDirectory())
   /// Completed when the stored groups may start: once `directory` is current, or has had time to be.
@@ -67,18 +71,26 @@ final class HostRuntime: Sendable {
       LanePool([], threads: 1, patience: long, on: platform),
     ]
     hostLane = LanePool.Lane(.writer, of: .directory, in: pools.last!)
-    disk = HostDisk(configuration, on: platform)
+    disk = HostDisk(configuration, on: platform, logger: logger)
     network = HostNetwork(options, on: loop)
     budget = BargingMutex(
       HostBudget(cacheBytes: configuration.cacheBytes, openGroupsMax: platform.openGroupsMax))
     // On a loop of the groups, the pace drops when they are busy.
     pacer = Pacer(on: platform.loops.last!)
-    (starts, changes) = (Gate(on: loop, patience: short), Gate(on: loop, patience: long))
+    starts = Gate(on: loop, patience: short)
   }
 
   var electionTimeout: Duration { configuration.options.raft.electionTimeout }
   var isClosed: Bool { state.withLock { $0.isClosed } }
   func pool(for lane: HostLane) -> LanePool { pools.first { $0.kinds.contains(lane) }! }
+
+  /// Returns the gate for the changes of members that depend on a host.
+  func changes(on host: NodeID) -> Gate {
+    state.withLock { state in
+      if state.changes[host] == nil { state.changes[host] = Gate(on: loop, patience: .seconds(10)) }
+      return state.changes[host]!
+    }
+  }
 
   func logger(for group: GroupIdentity) -> Logger {
     var logger = logger
@@ -95,7 +107,7 @@ final class HostRuntime: Sendable {
         measureDisk(probes: true)
         return groups
       }
-      for group in [.directory] + stored { supervise(group) }
+      for group in [.directory] + stored { supervise(group, isStored: true) }
       state.withLock { $0.unvisited = Set(stored) }
       loop.execute { [self] in
         guard !isClosed else { return }
@@ -151,7 +163,7 @@ final class HostRuntime: Sendable {
   func measureDisk(probes: Bool) {
     if probes { disk.probe() }
     let free = platform.root.freeBytes
-    budget.withLock { $0.record(freeBytes: free) }
+    budget.withLock { $0.record(freeBytes: free, floorBytes: disk.floor.bytes) }
   }
 
   // MARK: Replicas
@@ -168,8 +180,8 @@ final class HostRuntime: Sendable {
     state.withLock { $0.byName[name] ?? [] }
   }
 
-  private func supervise(_ group: GroupIdentity) {
-    let new = ReplicaSupervisor(group, in: self)
+  private func supervise(_ group: GroupIdentity, isStored: Bool = false) {
+    let new = ReplicaSupervisor(group, isStored: isStored, in: self)
     let isAdded = state.withLock { state in
       guard state.byGeneration[group.generation] == nil, !state.isClosed else { return false }
       state.supervisors.append(new)
@@ -300,6 +312,25 @@ final class HostRuntime: Sendable {
     directory.withLock { $0.isForeign(group) } || view(of: group)?.isIssued == false
   }
 
+  /// Why this host may be an old copy of itself: the directory group works, but has not updated it.
+  var doubt: String? {
+    guard !state.withLock({ $0.hasEverCaughtUp }),
+      network.loads.values.contains(where: \.hasDirectoryLeader)
+    else { return nil }
+    return
+      "this host lacks the current list of groups; if that persists and the disk has space, move "
+      + "\(disk.path(of: .directory)) away and restart the host"
+  }
+
+  var isRemoved: Bool { state.withLock { $0.isRemoved } }
+
+  /// Stops the replicas. Together with other removed hosts, they could serve a deleted group.
+  func recordRemoval() {
+    guard !state.withLock({ exchange(&$0.isRemoved, with: true) }) else { return }
+    logger.notice("host removed; stop it")
+    for supervisor in supervisors { supervisor.signal() }
+  }
+
   /// Throws unless this host's copy has been current.
   func readDirectory<Value: Sendable>(_ body: (GroupDirectory) -> Value) throws -> Value {
     try directory.withLock { directory in
@@ -366,6 +397,7 @@ final class HostRuntime: Sendable {
       guard node.outcome == nil else {
         throw GroupError(.unavailable, "the directory group has stopped on this host")
       }
+      state.hasEverCaughtUp = true
       return !exchange(&state.hasCaughtUp, with: true)
     }
     if isFirst { directoryDidChange(nil) }
@@ -404,13 +436,15 @@ final class HostRuntime: Sendable {
     let (problem, unvisited, isNew) = state.withLock {
       ($0.problem, $0.unvisited?.count, !$0.hasCaughtUp && $0.supervisors.count < 2)
     }
+    if isRemoved { return .removed }
     if let problem { return problem }
-    if let error = supervisor(of: 0)?.failure { return Readiness(.halted, "\(error)") }
+    if let error = supervisor(of: 0)?.failure {
+      return Readiness(.halted, (doubt.map { "\($0). The cause: " } ?? "") + "\(error)")
+    }
     if let unvisited, unvisited > 0 {
       return Readiness(.starting, "\(unvisited) groups have yet to start")
     }
     let hosts = directory.withLock { $0.hosts.map(\.id) }
-    if directory.withLock({ $0.removedHosts.contains(configuration.id) }) { return .removed }
     if state.withLock({ $0.isRejoining && !$0.hasCaughtUp }) {
       return Readiness(
         .joining, "the list of groups was lost, and a majority of the hosts must supply it")
@@ -419,6 +453,7 @@ final class HostRuntime: Sendable {
       return configuration.joinsCluster
         ? Readiness(.joining, "this host is not a member; call addHost on another host") : .starting
     }
+    if let doubt { return Readiness(.catchingUp, doubt) }
     guard hosts.count > 1, network.loads.isEmpty else { return .ready }
     return Readiness(.noQuorum, "no other host is reachable; check the network in both directions")
   }

@@ -6,17 +6,24 @@ extension ReplicaSupervisor {
   private enum Step {
     case change(ClusterChange)
     /// A member is catching up, or a change has yet to commit.
-    case wait
-    case settle
+    case wait(for: NodeID?)
+    case settle(LogIndex)
   }
 
   func reconcileMembers() async throws {
     guard let node, case let view = node.leadershipPublisher.current, view.isLeader,
-      try await nextStep(of: node, in: view.term) != nil
+      let (step, record) = try await nextStep(of: node, in: view.term)
     else { return }
+    // A host that cannot take its copies must not delay the moves to others.
     let ticket = Gate.Ticket()
+    var target = localID
+    if case .change(.add(let address, _, _)) = step { target = address.id }
+    if case .wait(let host?) = step { target = host }
     if group == .directory { ticket.succeed(()) }
-    try await runtime.changes.pass(ticket) {
+    queuedChange = (ticket, record.revision)
+    defer { queuedChange = nil }
+    try await runtime.changes(on: target).pass(ticket) {
+      guard isWanted(record.revision) else { return }
       while true {
         // With these reads, the record is at least as new as any that an earlier leader has used.
         _ = try await node.preparedRuntime.attemptLinearizableRead()
@@ -26,11 +33,18 @@ extension ReplicaSupervisor {
         case .change(let change):
           try await node.preparedRuntime.changeCluster(change, in: view.term)
         case .wait: try await runtime.pause(for: runtime.electionTimeout / 15)
-        case .settle:
-          try await runtime.change(group, .settle(record.replicas, revision: record.revision))
+        case .settle(let index):
+          try await runtime.change(
+            group, .settle(record.replicas, revision: record.revision, index: index))
         }
       }
     }
+  }
+
+  /// Returns whether the node runs, and the group's record still has this revision.
+  func isWanted(_ revision: Int) -> Bool {
+    let record = runtime.view(of: group)?.record
+    return record?.revision == revision && record?.isDeleted == false && openNode != nil
   }
 
   /// Returns nil if nothing can be done until the record, a link or the leader changes.
@@ -42,7 +56,7 @@ extension ReplicaSupervisor {
   }
 
   private func nextStep(from status: Status, to record: GroupRecord) -> Step? {
-    guard status.configuration.index <= status.commit else { return .wait }
+    guard status.configuration.index <= status.commit else { return .wait(for: nil) }
     let (members, isUp) = (status.configuration.configuration, runtime.network.isUp)
     let unwanted = status.members.filter { !record.hosts.contains($0.id) }
     // A host cannot enroll its replica of the directory group, so its heartbeats identify that.
@@ -63,15 +77,15 @@ extension ReplicaSupervisor {
     if let host = ready.first(where: { members[$0]?.suffrage != .joining }) {
       return .change(.add(GroupSessions.address(of: host), as: .joining, replacing: nil))
     }
-    guard missing.isEmpty else { return ready.isEmpty ? nil : .wait }
+    guard missing.isEmpty else { return ready.isEmpty ? nil : .wait(for: ready[0]) }
     let responsive = status.peers.filter(\.isResponsive).map(\.id)
     let others = unwanted.map(\.id).filter { $0 != localID }
     if let host = others.first(where: { !responsive.contains($0) }) ?? others.first {
       return .change(.remove(host))
     }
     guard unwanted.isEmpty else {
-      return responsive.first.map { .change(.transferLeadership(to: $0)) } ?? .wait
+      return responsive.first.map { .change(.transferLeadership(to: $0)) } ?? .wait(for: nil)
     }
-    return record.isSettled ? nil : .settle
+    return record.isSettled ? nil : .settle(status.configuration.index)
   }
 }

@@ -8,6 +8,8 @@ import Synchronization
 /// - A log on disk starts without the directory group. Nothing is created or deleted until this host's
 ///   copy of the directory has been current once, because it then covers all that the host has done.
 /// - A new data directory has a new incarnation, so a lost replica cannot found its group again.
+/// - A replica that has moved away is deleted only if the group has settled without it while this host
+///   ran. A directory that was rolled back therefore deletes no last copy.
 final class ReplicaSupervisor: @unchecked Sendable {
   private struct State {
     var signal = Promise<Void, Never>()
@@ -15,11 +17,17 @@ final class ReplicaSupervisor: @unchecked Sendable {
     var failure: (any Error)?
     /// The place in the queue of groups that wait to start.
     var ticket: Gate.Ticket?
+    var queuedChange: (ticket: Gate.Ticket, revision: Int)?
+    /// The `GroupRecord.settledIndex` with which the node has started, if that may be outdated.
+    var uncheckedIndex: LogIndex?
     var successor: NodeID?
   }
 
   /// What a data directory contains.
   private enum Contents: Equatable { case log, incarnation(UID) }
+
+  /// The evidence that the group can do without this replica, should the record not list it.
+  private enum Release { case unproven, requested, proven }
 
   let group: GroupIdentity
   let runtime: HostRuntime
@@ -32,8 +40,10 @@ final class ReplicaSupervisor: @unchecked Sendable {
   private var foundingDeadline: Duration?
   private var hasReportedStart = false
   private var isDeleting = false
+  private var release: Release
 
-  init(_ group: GroupIdentity, in runtime: HostRuntime) {
+  init(_ group: GroupIdentity, isStored: Bool, in runtime: HostRuntime) {
+    release = isStored ? .unproven : .proven
     (self.group, self.runtime) = (group, runtime)
     lane = LanePool.Lane(.background, of: group, in: runtime.pool(for: .background))
   }
@@ -43,7 +53,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   var replica: ReplicaHost? { state.withLock { $0.running?.replica } }
   var failure: (any Error)? { state.withLock { $0.failure } }
   var isDisabled: Bool {
-    group != .directory && runtime.configuration.disabledGroups.contains(group.name)
+    group != .directory
+      && (runtime.isRemoved || runtime.configuration.disabledGroups.contains(group.name))
   }
 
   /// The node, once it has opened its log, and until it stops.
@@ -54,6 +65,20 @@ final class ReplicaSupervisor: @unchecked Sendable {
     return replica.state.withLock { $0.leadership } == nil ? nil : node
   }
 
+  /// The open node, unless it may be an old copy that neither a peer nor the directory has checked.
+  var servingNode: ClusterNode? {
+    guard state.withLock({ $0.uncheckedIndex }) != nil, !hasMetPeer else { return openNode }
+    return runtime.doubt == nil && runtime.view(of: group) == nil ? openNode : nil
+  }
+
+  private var hasMetPeer: Bool { replica?.state.withLock { $0.hasMetPeer } ?? false }
+
+  /// The place in the queue of groups that wait to change their members.
+  var queuedChange: (ticket: Gate.Ticket, revision: Int)? {
+    get { state.withLock { $0.queuedChange } }
+    set { state.withLock { $0.queuedChange = newValue } }
+  }
+
   /// The host to which the leadership is being transferred.
   var successor: NodeID? {
     get { state.withLock { $0.successor } }
@@ -61,7 +86,10 @@ final class ReplicaSupervisor: @unchecked Sendable {
   }
 
   /// Makes the task look at the record and the node again.
-  func signal() { state.withLock { $0.signal }.succeed(()) }
+  func signal() {
+    state.withLock { $0.signal }.succeed(())
+    if let (ticket, revision) = queuedChange, !isWanted(revision) { ticket.succeed(()) }
+  }
 
   /// Restarts a node whose log has been deleted, which it would not notice in its sleep. This blocks.
   func checkFiles() {
@@ -114,7 +142,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
       if case .failure(let error) = outcome { didFail(error) }
       await stopNode()
     }
-    guard !isDisabled else { return nil }
+    if isDisabled { await stopNode() }
+    guard !isDisabled, release != .requested else { return nil }
     if runtime.isForeign(group) {
       await stopNode()
       let message =
@@ -142,10 +171,14 @@ final class ReplicaSupervisor: @unchecked Sendable {
     runtime.didVisit(group)
     if group == .directory, runtime.view(of: group) == nil { try await runtime.catchUp() }
     guard let record = runtime.view(of: group)?.record else { return nil }
-    // The node has started before its record was known. With the record, it refuses this log.
-    if let id = record.groupID?.uid, replica?.state.withLock({ $0.identity?.group }) ?? id != id {
-      await stopNode()
-      return .zero
+    // The node has started before its record was known. With the record, it may refuse this log.
+    if group != .directory, node != nil, let index = state.withLock({ $0.uncheckedIndex }) {
+      let id = replica?.state.withLock { $0.identity?.group }
+      if id != record.groupID?.uid || index != record.settledIndex && !hasMetPeer {
+        await stopNode()
+        return .zero
+      }
+      state.withLock { $0.uncheckedIndex = nil }
     }
     if group != .directory, let delay = try await enroll(record) { return delay }
     try await reconcileMembers()
@@ -157,7 +190,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   private func start() async throws {
     let record = runtime.view(of: group)?.record
     // Even an outdated record has the right origin, if it has one.
-    let origin = runtime.directory.withLock { $0.record(of: group)?.origin }
+    let known = runtime.directory.withLock { $0.record(of: group) }
+    state.withLock { $0.uncheckedIndex = record == nil ? known?.settledIndex ?? 0 : nil }
     if stored == nil { stored = try await lane.perform { [self] in try inspect(record) } }
     guard let (directory, contents) = stored,
       contents == .log || record?.origin != nil || group == .directory
@@ -169,7 +203,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
       self?.signal()
     }
     let node = try await lane.perform { [self] in
-      let node = try runtime.makeNode(of: group, origin: origin, hasLog: contents == .log)
+      let node = try runtime.makeNode(of: group, origin: known?.origin, hasLog: contents == .log)
       try node.prepare(in: directory) { replica }
       return node
     }
@@ -191,7 +225,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
     }
     if try platform.directory(at: path, create: false) == nil { try checkLoss(in: record) }
     let mayCreate = group == .directory || record?.involves(localID) == true
-    guard let directory = try platform.directory(at: path, create: mayCreate) else { return nil }
+    guard var directory = try platform.directory(at: path, create: mayCreate) else { return nil }
+    if group != .directory { directory = runtime.disk.floor.limiting(directory) }
     let names = try directory.list().map(\.name)
     if names.contains(ManifestHeader.names[0]),
       !names.contains(DirectoryEvidence.FileNames.bootstrap)
@@ -263,11 +298,28 @@ final class ReplicaSupervisor: @unchecked Sendable {
     return .zero
   }
 
+  private func isReleased(by record: GroupRecord) async throws -> Bool {
+    guard !record.involves(localID) else {
+      release = .proven
+      return false
+    }
+    guard release == .unproven else { return release == .proven || record.isSettled }
+    await stopNode()
+    try await runtime.change(group, .confirm)
+    release = .requested
+    runtime.logger(for: group).notice(
+      "unlisted replica kept until the listed members have a leader",
+      metadata: ["members": "\(record.hosts)"])
+    return false
+  }
+
   /// Deletes the replica, and returns true, if its group was deleted or has settled without it.
   private func deleteIfReleased() async throws -> Bool {
-    guard group != .directory, let (record, isIssued) = runtime.view(of: group), isIssued,
-      isDeleting || record.map({ $0.isDeleted || !$0.involves(localID) }) ?? true
+    guard group != .directory, let (record, isIssued) = runtime.view(of: group), isIssued
     else { return false }
+    if let record, !record.isDeleted, !isDeleting, try await !isReleased(by: record) {
+      return false
+    }
     (isDeleting, stored, restart.time) = (true, nil, .zero)
     await stopNode()
     do {

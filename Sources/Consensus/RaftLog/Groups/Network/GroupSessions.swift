@@ -261,6 +261,7 @@ final class GroupSessions: @unchecked Sendable {
     }
     guard !exchange(&session.isOpen, with: true) else { return }
     (session.backoff, session.refusal) = (Self.backoffMin, nil)
+    replica.state.withLock { $0.hasMetPeer = true }
     if let node = replica.node, node.isAffected(by: host, isConnected: true) { node.wake() }
   }
 

@@ -23,6 +23,9 @@ package struct HostLink: Sendable {
     var leaderCount = 0
     var acceptsLeaders = false
     var directoryIncarnation: UInt64 = 0
+    var hasDirectoryLeader = false
+    /// A host that was removed while it was down gets no more entries from the directory group.
+    var isReceiverRemoved = false
 
     package init() {}
   }
@@ -121,6 +124,7 @@ package struct HostLink: Sendable {
     writer.u32(UInt32(load.leaderCount))
     writer.u8(load.acceptsLeaders ? 1 : 0)
     writer.u64(load.directoryIncarnation)
+    writer.u8((load.hasDirectoryLeader ? 1 : 0) | (load.isReceiverRemoved ? 2 : 0))
     while sendsSmall, writer.count < Self.messageBytes, let frame = traffic.small.popFirst() {
       _ = write(frame, to: &writer)
     }
@@ -179,6 +183,8 @@ package struct HostLink: Sendable {
     }
     (peerLoad.leaderCount, peerLoad.acceptsLeaders) = (Int(try reader.u32()), try reader.u8() == 1)
     peerLoad.directoryIncarnation = try reader.u64()
+    let flags = try reader.u8()
+    (peerLoad.hasDirectoryLeader, peerLoad.isReceiverRemoved) = (flags & 1 != 0, flags & 2 != 0)
     var frames: [GroupFrame] = []
     while reader.remaining > 0 {
       let (group, session) = (try reader.u64(), try reader.u64())

@@ -37,6 +37,7 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
   /// The connected hosts, of which a lagging host may not know otherwise.
   private var advertised: [PeerAddress] = []
   private var load = HostLink.Load()
+  private var removed: [NodeID] = []
 
   init(_ options: ReplicatedLogOptions, on base: any NodeHost) {
     (self.options, self.base) = (options, base)
@@ -91,8 +92,8 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
   }
 
   /// Sends heartbeats. `hosts` has the addresses from the directory group.
-  func tick(load: HostLink.Load, hosts: [PeerAddress]) {
-    self.load = load
+  func tick(load: HostLink.Load, hosts: [PeerAddress], removed: [NodeID]) {
+    (self.load, self.removed) = (load, removed)
     if exchange(&recorded, with: hosts) != hosts { updateConnections() }
     for peer in allPeers {
       update(peer) {
@@ -128,6 +129,8 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
 
   /// Sends what a link has, and tells the groups if it has gone down or come up.
   private func flush(_ peer: Peer) {
+    var load = load
+    load.isReceiverRemoved = removed.contains(peer.id)
     while let message = peer.link.withLock({ $0.nextMessage(load: load) }) {
       if base.send(Packet(Envelope(from: options.id, to: peer.id, term: 0, .runtime(message)))) {
         continue

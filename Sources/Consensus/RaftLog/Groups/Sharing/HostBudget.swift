@@ -2,7 +2,8 @@
 ///
 /// A group *claims* its files, or its live data if that is more, as it is before a snapshot. Each
 /// group gets a margin in proportion to its claim, so all of them become full at about the same time,
-/// and each can still delete data then. The groups that are awake share the rest.
+/// and each can still delete data then. The groups that are awake share the rest. When nothing is left,
+/// the host asks all groups to release the space that they can spare.
 package struct HostBudget: Sendable {
   package struct Account: Sendable {
     fileprivate var (usedBytes, claimBytes) = (0, 0)
@@ -32,13 +33,13 @@ package struct HostBudget: Sendable {
     capacity.map { $0 - claimBytes > (weight + Self.claimBytesMin) / 5 } ?? true
   }
 
-  /// The space that no file takes.
-  var freeBytes: Int { max((capacity ?? 0) - usedBytes, 0) }
+  /// The space above the floor that no file takes.
+  var freeBytes: Int { (capacity ?? 0) - usedBytes }
 
   private var weight: Int { claimBytes + groupCount * Self.claimBytesMin }
 
-  package mutating func record(freeBytes: UInt64) {
-    capacity = freeBytes < SpaceBudget.unlimited / 2 ? usedBytes + Int(freeBytes) : nil
+  package mutating func record(freeBytes: UInt64, floorBytes: Int) {
+    capacity = freeBytes < SpaceBudget.unlimited / 2 ? usedBytes + Int(freeBytes) - floorBytes : nil
   }
 
   package mutating func setAwake(_ isAwake: Bool, _ account: inout Account) {

@@ -1,3 +1,4 @@
+import Logging
 import Synchronization
 
 /// Manages a host's directory. Except for `path` and `problem`, its members block.
@@ -9,13 +10,16 @@ import Synchronization
 ///     NAME@GENERATION.*    the application's files for that group
 ///     NAME@GENERATION~/    a log that is being deleted
 final class HostDisk: Sendable {
+  let floor: DiskFloor
   private let platform: any HostPlatform
   private let configuration: HostConfiguration
+  private let logger: Logger
   private let state = Mutex<(lock: (any DirectoryLock)?, problem: String?)>((nil, nil))
   private var root: any StorageDirectory { platform.root }
 
-  init(_ configuration: HostConfiguration, on platform: any HostPlatform) {
-    (self.configuration, self.platform) = (configuration, platform)
+  init(_ configuration: HostConfiguration, on platform: any HostPlatform, logger: Logger) {
+    (self.configuration, self.platform, self.logger) = (configuration, platform, logger)
+    floor = DiskFloor(bytes: configuration.reserveBytes / 8)
   }
 
   /// The error of the last probe.
@@ -70,7 +74,11 @@ final class HostDisk: Sendable {
     // The log sorts last, so an interrupted purge is repeated.
     let (files, log) = ("\(group).", "\(group)~")
     for name in try platform.list() where name.hasPrefix(files) || name == log {
-      try platform.remove("\(configuration.directory)/\(name)")
+      do {
+        try platform.remove("\(configuration.directory)/\(name)")
+      } catch {
+        logger.error("cannot remove a file of a deleted replica", metadata: ["error": "\(error)"])
+      }
     }
   }
 
@@ -80,7 +88,7 @@ final class HostDisk: Sendable {
     var problem: String?
     let (free, reserve) = (root.freeBytes, configuration.reserveBytes)
     do {
-      if free < reserve / 8 {
+      if free < 2 * floor.bytes {
         try executor.run(.remove("reserve"))
       } else if free / 8 > reserve, (try? root.open("reserve", .read).size()) != reserve {
         try executor.run(.create("reserve", zeros: reserve))

@@ -10,6 +10,8 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
     var leadership: Leadership?
     /// Nil until the node listens.
     var identity: PeerIdentity?
+    /// Whether another member has accepted the handshake of this one.
+    var hasMetPeer = false
     fileprivate var alarm: Duration?
     fileprivate var lanes: [LanePool.Lane] = []
     fileprivate var node: NodeHandle?
@@ -57,6 +59,8 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
 
   func wake() { execute { [self] in node?.wake() } }
 
+  func releaseSpace() { execute { [self] in node?.releaseSpace() } }
+
   func fireAlarmIfDue(at now: Duration) {
     let isDue = state.withLock { $0.alarm.map { $0 <= now } == true && $0.alarm.take() != nil }
     if isDue { execute { [self] in node?.alarmDidFire() } }
@@ -96,7 +100,9 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
       runtime.budget.withLock {
         var grant = $0.grant(to: &state.account, usedBytes: usedBytes, liveBytes: liveBytes)
         // Deleting a group needs the directory group, so that may use the margins of all.
-        if group == .directory { grant.disk = max(grant.disk, usedBytes + $0.freeBytes) }
+        if group == .directory {
+          grant.disk = max(grant.disk, usedBytes + $0.freeBytes + runtime.disk.floor.bytes)
+        }
         return grant
       }
     }
