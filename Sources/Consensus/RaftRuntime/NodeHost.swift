@@ -128,8 +128,14 @@ package protocol PeerDelegate: AnyObject, Sendable {
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID)
   /// Called when the outbound connection to a peer is lost.
   func connectionLost(_ peer: NodeID)
+  /// Called when an attempt to connect to a peer has failed.
+  func connectionFailed(_ peer: NodeID)
   /// Called when the last inbound connection from the peer's incarnation has closed.
   func inboundClosed(_ peer: PeerIdentity)
   /// Called if the listening socket cannot be bound.
   func listenFailed(_ reason: String)
+}
+
+extension PeerDelegate {
+  package func connectionFailed(_ peer: NodeID) {}
 }

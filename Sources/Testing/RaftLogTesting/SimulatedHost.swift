@@ -210,6 +210,9 @@ package final class SimulatedHost: NodeHost {
     guard let other = world.reachableHost(link.targets[0], from: id),
       startHandshake(other, expecting: peer)
     else {
+      world.schedule(self, at: world.now) { [self] in
+        state.withLock { $0.delegate }?.connectionFailed(peer)
+      }
       return scheduleRedial(of: peer)
     }
     state.withLock { $0.links[peer]?.host = other }

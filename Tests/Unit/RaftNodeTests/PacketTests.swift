@@ -58,7 +58,8 @@ import Testing
       previous: position, entries: entries, commit: 8, epoch: epoch, firstContactIndex: 6,
       acknowledged: LogPosition(term: 2, index: 3), round: 11, electionTimeoutMilliseconds: 1200)
     let heartbeat = AppendRequest(
-      previous: LogPosition(), commit: 0, epoch: ReplicationEpoch(), sentAt: .seconds(77))
+      previous: LogPosition(), commit: 0, epoch: ReplicationEpoch(), sentAt: .seconds(77),
+      requestsLease: true)
     let timing = HeartbeatTiming(
       sentAt: .seconds(77), voteLease: .milliseconds(150), writeLatency: .microseconds(3),
       applied: 7)

@@ -91,6 +91,9 @@ public enum Event: Sendable {
   case receivedPartialMessage(NodeID)
   /// The connection to a peer failed. Messages in flight may have been lost.
   case unreachable(NodeID)
+  /// The connections from and to a peer have closed, and a new one has failed. If the peer is the
+  /// leader, this node campaigns and votes before its election timeout. A false report is safe.
+  case reconnectionFailed(NodeID)
 }
 
 /// The metadata of a batch of entries to append atomically.

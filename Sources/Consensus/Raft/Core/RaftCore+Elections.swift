@@ -150,6 +150,7 @@ extension RaftCore {
       becomeFollower(server.term)
       resetElectionTimer()
     }
+    if isGranted { role.withFollower { $0.yieldTurn() } }
     server.send(
       .preVoteReply(VoteReply(term: request.term, isGranted: isGranted)), to: candidate)
   }

@@ -45,6 +45,7 @@ public struct RaftCore: ~Copyable {
     server.extendVoteLease(
       by: max(
         options.hasFailureDetector ? .zero : options.electionTimeout, ServerState.reportedLeaseMax))
+    _ = server.promiseVoteLease()
     var follower = Follower(campaignAt: nil, &server)
     // A sole voter can campaign immediately, because no other node can be the leader.
     if server.isSoleVoter { follower.expireElectionTimer(at: now) }
@@ -186,7 +187,12 @@ public struct RaftCore: ~Copyable {
       withFollower { follower, server in
         guard follower.leader == peer else { return nil }
         follower.isLeaderReachable = false
-        server.shortenVoteLease()
+        if server.options.hasFailureDetector { server.shortenVoteLease() }
+        return nil
+      }
+    case .reconnectionFailed(let peer):
+      withFollower { follower, server in
+        if follower.leader == peer { follower.campaignEarly(&server) }
         return nil
       }
     }

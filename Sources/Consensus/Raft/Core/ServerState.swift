@@ -51,6 +51,8 @@ struct ServerState: ~Copyable {
   /// change does not reset it. The deadline is also set at startup, because the node may have
   /// granted a lease just before restarting.
   private(set) var voteLeaseDeadline = Duration.zero
+  /// The end of the part of the vote lease on which a leader's reads may rely.
+  private var promiseDeadline = Duration.zero
   /// The longest vote lease that a node reports to the leader, and the shortest that it observes
   /// at startup. This is part of the protocol, because a node may restart with other options.
   static let reportedLeaseMax = Duration.milliseconds(150)
@@ -97,8 +99,13 @@ struct ServerState: ~Copyable {
 
   /// Keeps only the part of the vote lease on which an unreachable leader may rely.
   mutating func shortenVoteLease() {
-    guard options.hasFailureDetector else { return }
-    voteLeaseDeadline = min(voteLeaseDeadline, now + Self.reportedLeaseMax)
+    voteLeaseDeadline = min(voteLeaseDeadline, promiseDeadline)
+  }
+
+  /// Returns a time for which this node will deny votes even if the leader becomes unreachable.
+  mutating func promiseVoteLease() -> Duration {
+    promiseDeadline = min(voteLeaseDeadline, now + Self.reportedLeaseMax)
+    return promiseDeadline - now
   }
 
   /// Whether this node may start an election, which requires it to be a voter without a loss

@@ -17,6 +17,8 @@ struct Follower: ~Copyable {
   /// The leader of the current term, if known.
   private(set) var leader: NodeID? = nil
   private(set) var electionDeadline: Duration
+  /// The deadline that `campaignEarly` has replaced.
+  private var regularDeadline: Duration?
   /// The highest index at which the log is known to match the leader's.
   private(set) var verified: LogIndex = 0
   /// The epoch in the most recent request from the leader that carried this node's current boot.
@@ -44,7 +46,7 @@ struct Follower: ~Copyable {
   }
 
   mutating func resetElectionTimer(_ server: inout ServerState) {
-    electionDeadline = server.nextElectionDeadline()
+    (electionDeadline, regularDeadline) = (server.nextElectionDeadline(), nil)
     if server.options.hasFailureDetector, leader != nil, isLeaderReachable {
       electionDeadline += server.patience
     }
@@ -52,6 +54,23 @@ struct Follower: ~Copyable {
 
   /// Makes the follower campaign on the next `Event.deadline`.
   mutating func expireElectionTimer(at now: Duration) { electionDeadline = now }
+
+  /// Stops waiting for a leader whose process seems to have exited.
+  ///
+  /// That may be wrong, but a quorum must agree in the pre-vote. The voters take turns by ID, so that
+  /// the first has asked the others before their timers expire.
+  mutating func campaignEarly(_ server: inout ServerState) {
+    guard server.options.preVote, server.options.checkQuorum, regularDeadline == nil else { return }
+    server.shortenVoteLease()
+    let turn = server.configuration.members.count { [leader, id = server.id] in
+      $0.suffrage.votes && $0.id != leader && $0.id <= id
+    }
+    let time = max(server.now, server.voteLeaseDeadline) + server.electionTimeout * turn / 32
+    (regularDeadline, electionDeadline) = (electionDeadline, min(time, electionDeadline))
+  }
+
+  /// Leaves an early election to the candidate that has this node's pre-vote.
+  mutating func yieldTurn() { electionDeadline = regularDeadline ?? electionDeadline }
 
   /// Records a message from the leader, renews the vote lease and restarts the election timer.
   mutating func recordLeaderContact(_ leader: NodeID, _ server: inout ServerState) {
@@ -94,7 +113,7 @@ struct Follower: ~Copyable {
     if let sentAt = request.sentAt, server.writes.hardState == nil {
       reply.timing = HeartbeatTiming(
         sentAt: sentAt,
-        voteLease: min(server.voteLeaseDeadline - server.now, ServerState.reportedLeaseMax),
+        voteLease: request.requestsLease ? server.promiseVoteLease() : .zero,
         writeLatency: server.writes.latency(at: server.now), applied: server.log.applied)
     }
     guard request.epoch.boot == server.boot else {

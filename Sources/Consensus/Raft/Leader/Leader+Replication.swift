@@ -129,7 +129,8 @@ extension Leader {
       previous: previous, commit: server.log.commit, epoch: peers[i].epoch,
       firstContactIndex: peers[i].firstContactIndex, acknowledged: peers[i].acknowledged,
       round: reads.round, electionTimeoutMilliseconds: peers[i].electionTimeoutMilliseconds,
-      sentAt: isTimed ? server.now : nil)
+      sentAt: isTimed ? server.now : nil,
+      requestsLease: isTimed && server.options.clockDriftMax != nil)
     if case .replicating = peers[i].state { peers[i].sentCommit = server.log.commit }
     server.send(.append(request), to: peers[i].id)
   }

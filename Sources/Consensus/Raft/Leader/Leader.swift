@@ -181,6 +181,7 @@ struct Leader: ~Copyable {
       configuration.index > server.log.commit && configuration.index <= index
     server.commit(through: index)
     resolveCommitted(server.log.commit, &server)
+    if proposals.isEmpty { load.didCommitAll(at: server.now) }
     startReads(&server)
     if commitsConfiguration { broadcastCommit(&server) } else { scheduleCommitBroadcast(&server) }
     return advanceMembershipChange(&server)

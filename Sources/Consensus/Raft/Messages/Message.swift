@@ -145,12 +145,14 @@ public struct AppendRequest: Hashable, Sendable {
   public var electionTimeoutMilliseconds: UInt32
   /// The time on the leader's clock, if this is a periodic heartbeat. See `HeartbeatTiming`.
   public var sentAt: Duration?
+  /// Whether the leader serves lease reads, and so needs `HeartbeatTiming.voteLease`.
+  public var requestsLease: Bool
 
   /// Creates a request. Omit `entries` to create a heartbeat.
   public init(
     previous: LogPosition, entries: LogSlice? = nil, commit: LogIndex, epoch: ReplicationEpoch,
     firstContactIndex: LogIndex = 0, acknowledged: LogPosition? = nil, round: UInt64 = 0,
-    electionTimeoutMilliseconds: UInt32 = 0, sentAt: Duration? = nil
+    electionTimeoutMilliseconds: UInt32 = 0, sentAt: Duration? = nil, requestsLease: Bool = false
   ) {
     self.previous = previous
     self.entries = entries
@@ -161,6 +163,7 @@ public struct AppendRequest: Hashable, Sendable {
     self.round = round
     self.electionTimeoutMilliseconds = electionTimeoutMilliseconds
     self.sentAt = sentAt
+    self.requestsLease = requestsLease
   }
 }
 

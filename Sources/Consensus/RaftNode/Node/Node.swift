@@ -196,6 +196,7 @@ package struct Node: ~Copyable {
     case .sleep: if diskFull == nil { step(.sleep) }
     case .wake: step(.wake)
     case .limitCache(let bytes): step(.limitCache(bytes: bytes))
+    case .releaseSpace: releaseSpace()
     case .capacityMeasured(let bytes): didMeasure(capacity: bytes)
     case .applied(let index, let firstRetained, let lastDataIndex, let liveData):
       let growth = (liveData?.snapshotBytes ?? 0) - (retention.liveData?.snapshotBytes ?? 0)
@@ -246,6 +247,7 @@ package struct Node: ~Copyable {
     case .receivedPartialMessage(let peer, let incarnation):
       if core.incarnation(of: peer) == incarnation { step(.receivedPartialMessage(peer)) }
     case .unreachable(let peer): step(.unreachable(peer))
+    case .reconnectionFailed(let peer): step(.reconnectionFailed(peer))
     case .stateMachineFailed(let fault): step(.stop(.stateMachine(fault)))
     case .close: close()
     }
@@ -400,7 +402,7 @@ package struct Node: ~Copyable {
   ) {
     var entries = PayloadBatch(payloads, kind: options.kind)
     // Moved records must not grow, as they would if a sample missed that they are compressible.
-    if options.spaceUse == .cleaning { entries.compression = .lz4 }
+    if options.spaceUse == .cleaning { entries.compression = .thorough }
     if let reason = Self.rejectionReason(
       for: payloads, options.spaceUse, entryBytesMax: engine.options.entryBytesMax)
     {

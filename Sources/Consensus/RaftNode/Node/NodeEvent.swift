@@ -41,6 +41,8 @@ package enum NodeEvent: Sendable {
   /// The periodic result of `StorageDirectory.measureCapacity`. Without it, the node notices a full
   /// disk only when a write fails.
   case capacityMeasured(Int)
+  /// The disk is shared and full. The node takes a snapshot, and deletes the files that it can spare.
+  case releaseSpace
   /// The state machine has applied all entries through this index.
   ///
   /// `firstRetained` is the first index that the log must keep, or `nil` if the state machine
@@ -88,6 +90,8 @@ package enum NodeEvent: Sendable {
   case receivedPartialMessage(NodeID, from: UID)
   /// The connection to a peer was lost.
   case unreachable(NodeID)
+  /// See `Event.reconnectionFailed`.
+  case reconnectionFailed(NodeID)
   /// The node should halt, finish its pending writes and close the log.
   case close
 }

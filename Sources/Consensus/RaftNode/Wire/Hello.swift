@@ -44,7 +44,7 @@ package struct Hello: Hashable, Sendable {
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
   /// The protocol versions that this build supports.
-  package static let supportedVersions: ClosedRange<UInt16> = 8...8
+  package static let supportedVersions: ClosedRange<UInt16> = 9...9
 
   package var versions: ClosedRange<UInt16>
   package var identity: PeerIdentity

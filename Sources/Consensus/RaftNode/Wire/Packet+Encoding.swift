@@ -188,7 +188,10 @@ extension ByteWriter {
     u64(request.entries?.last ?? 0)
     u32(request.electionTimeoutMilliseconds)
     u8(request.sentAt == nil ? 0 : 1)
-    if let sentAt = request.sentAt { duration(sentAt) }
+    if let sentAt = request.sentAt {
+      duration(sentAt)
+      u8(request.requestsLease ? 1 : 0)
+    }
   }
 
   private mutating func appendReply(_ reply: AppendReply) {

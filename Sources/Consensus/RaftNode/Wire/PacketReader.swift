@@ -86,7 +86,7 @@ struct PacketReader: ~Escapable {
     request.round = try reader.u64()
     let last = try reader.counter()
     request.electionTimeoutMilliseconds = try reader.u32()
-    if try flag() { request.sentAt = try duration() }
+    if try flag() { (request.sentAt, request.requestsLease) = (try duration(), try flag()) }
     return (request, last)
   }
 

@@ -385,6 +385,10 @@ extension PeerManager: PeerDelegate {
     context?.step(.unreachable(peer))
   }
 
+  func connectionFailed(_ peer: NodeID) {
+    if peer == disconnectedLeader { context?.step(.reconnectionFailed(peer)) }
+  }
+
   func inboundClosed(_ peer: PeerIdentity) {
     if peer.id == member?.node.status.leader { disconnectedLeader = peer.id }
     addresses.recordDisconnect(peer.incarnation)

@@ -216,6 +216,8 @@ package final class PeerLink: @unchecked Sendable {
     case .failure(let error) where isCandidate:
       logFailure("peer unreachable", SocketError.reason(of: error), .info)
       scheduleRetry(useNextAddress: true)
+      // The attempt can fail inside a call from the delegate.
+      loop.execute { [weak delegate, peer] in delegate?.connectionFailed(peer) }
     case .success(let channel):
       channel.close(promise: nil)
       connect()

@@ -18,6 +18,10 @@ extension Cluster {
     guard network.consumeSendBudget(from) else { return recordFault(.partition, of: packet) }
     let injectsFaults = faultsEnabled(for: member(from)) || faultsEnabled(for: member(to))
     if injectsFaults {
+      // The report is false if the recipient is up.
+      if plan.lossesPerThousand > 0, steps % 64 == 0 {
+        scheduleEvent(member(from), .reconnectionFailed(to), after: 1000)
+      }
       if random.next() % 1000 < plan.lossesPerThousand { return recordFault(.loss, of: packet) }
       if random.next() % 1000 < plan.corruptionsPerThousand { return corrupt(packet) }
     }

@@ -43,7 +43,7 @@ extension NodeEvent {
     case .filesScrubbed: "filesScrubbed"
     case .scrub: "scrub"
     case .readsStalled: "readsStalled"
-    case .sleep, .wake, .limitCache: "\(self)"
+    case .sleep, .wake, .limitCache, .releaseSpace: "\(self)"
     case .capacityMeasured: "capacityMeasured"
     case .cleanerBlocked: "cleanerBlocked"
     case .captureFailed: "captureFailed"
@@ -60,6 +60,7 @@ extension NodeEvent {
     case .notSent: "notSent"
     case .receivedPartialMessage: "receivedPartialMessage"
     case .unreachable: "unreachable"
+    case .reconnectionFailed: "reconnection failed"
     case .close: "close"
     }
   }

@@ -39,6 +39,7 @@ extension Event {
     case .notForwarded(let id): "request \(id.rawValue) not forwarded"
     case .receivedPartialMessage(let peer): "partial message from \(peer)"
     case .unreachable(let peer): "\(peer) unreachable"
+    case .reconnectionFailed(let peer): "reconnection to \(peer) failed"
     }
   }
 }
