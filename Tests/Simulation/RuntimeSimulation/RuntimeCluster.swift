@@ -90,6 +90,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
       try checkOutage(&random)
       try converge()
     }
+    if oracle.isPassing, random.oneIn(4), try rollBackFollower(&random) { try converge() }
     if let fault = plan.persistentFault, oracle.isPassing {
       try checkProgress(under: fault)
     }

@@ -29,6 +29,7 @@ enum RuntimeEvent: String, SimulationEvent, CaseIterable {
   case archivePruning = "prunings of restore points"
   case archiveGap = "archives with a gap"
   case election = "elections won"
+  case rollback = "followers that lost their synced tail"
   case entryFromWrongClock = "entries from a leader with a wrong clock"
   case transfer = "leadership transfers"
   case membershipChange = "membership changes"
