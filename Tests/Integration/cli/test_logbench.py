@@ -47,6 +47,7 @@ def check_cluster(arguments, is_expected, status=Exit.OK):
     [
         ("embedded", "raftlog"),
         ("daemons --pipeline 4", "raftlog"),
+        ("daemons --rate 200", "raftlog"),
         ("daemons", "baseline"),
         ("daemons --pipeline 16", "baseline"),
     ],

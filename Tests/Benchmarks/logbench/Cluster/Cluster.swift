@@ -27,6 +27,12 @@ struct Cluster: ParsableCommand {
   @Option(help: "The number of commands that each client pipelines (daemons only).")
   var pipeline = 1
 
+  @Option(
+    help:
+      "Send this many requests per second, and count latency from when each was due (daemons only)."
+  )
+  var rate: Int?
+
   @Option(help: "The size of each payload or value, in bytes.")
   var bytes = 256
 
@@ -48,6 +54,9 @@ struct Cluster: ParsableCommand {
       throw ValidationError(
         "--pipeline must be between 1 and 1000 for daemons, and 1 for embedded.")
     }
+    guard rate.map({ $0 > 0 && kind == .daemons && pipeline == 1 }) ?? true else {
+      throw ValidationError("--rate must be positive, and needs daemons without --pipeline.")
+    }
     guard (1...1 << 20).contains(bytes) else {
       throw ValidationError("--bytes must be between 1 and \(1 << 20).")
     }
@@ -63,8 +72,9 @@ struct Cluster: ParsableCommand {
   func run() throws {
     try common.report("logbench.cluster/1", legend: Self.legend) { workspace, report in
       let bench = ClusterBenchmark(
-        workspace: workspace, kind: kind, load: ClientLoad(bytes: bytes, pipeline: pipeline),
-        schedule: schedule, externalBenchmarks: externalBenchmarks)
+        workspace: workspace, kind: kind,
+        load: ClientLoad(bytes: bytes, pipeline: pipeline, rate: rate),
+        schedule: schedule, externalBenchmarks: externalBenchmarks, includesBaseline: rate == nil)
       try bench.measure(clients.values) { result in
         for row in result.rows { try report.row(row) }
       }
@@ -102,6 +112,8 @@ struct ClientLoad {
   let bytes: Int
   /// The number of commands that a client sends before it waits for their replies.
   var pipeline = 1
+  /// The requests per second of all clients, or `nil` if each follows the last reply at once.
+  var rate: Int?
   /// Whether clients send `GET` instead of `SET`.
   var isReadOnly = false
   /// Generates the arguments of each command, which replaces `SET` or `GET`.

@@ -19,6 +19,8 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
   private var sample = Sample()
   private var deadline: UInt64 = 0
   private var sendTime: UInt64 = 0
+  /// The time between the requests at a fixed rate, in nanoseconds.
+  private var interval: UInt64?
   private var replies = ReplyCounter()
 
   private init(_ number: Int, _ load: ClientLoad, _ loop: any EventLoop) {
@@ -54,7 +56,14 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
       }
     }
     let start = Clock.nanoseconds
-    for (channel, client) in connections { client.begin(on: channel, until: start + nanoseconds) }
+    let gap = load.rate.map { 1_000_000_000 / UInt64($0) }
+    for (i, (channel, client)) in connections.enumerated() {
+      loop.execute {
+        (client.deadline, client.interval) = (start + nanoseconds, gap.map { $0 * UInt64(clients) })
+        client.sendTime = start + UInt64(i) * (gap ?? 0)
+        client.send(on: channel)
+      }
+    }
     var total = Sample()
     for (_, client) in connections { total.merge(try await client.promise.futureResult.get()) }
     total.nanoseconds = Clock.nanoseconds - start
@@ -73,19 +82,19 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
       .connect(host: "127.0.0.1", port: port).get()
   }
 
-  private func begin(on channel: any Channel, until deadline: UInt64) {
-    channel.eventLoop.execute {
-      self.deadline = deadline
-      self.send(on: channel)
-    }
-  }
-
   private func send(on channel: any Channel) {
+    if interval != nil, case let now = Clock.nanoseconds, now < sendTime {
+      guard sendTime < deadline else { return promise.succeed(sample) }
+      channel.eventLoop.scheduleTask(in: .nanoseconds(Int64(sendTime - now))) {
+        self.send(on: channel)
+      }
+      return
+    }
     if let command {
       request.clear()
       for _ in 0..<pipeline { request.writeCommand(command(&random)) }
     }
-    sendTime = Clock.nanoseconds
+    if interval == nil { sendTime = Clock.nanoseconds }
     replies = ReplyCounter()
     channel.writeAndFlush(request, promise: nil)
   }
@@ -101,7 +110,8 @@ final class LoadClient: ChannelInboundHandler, @unchecked Sendable {
     if replies.errorCount < pipeline {
       sample.add(now - sendTime, operations: pipeline - replies.errorCount)
     }
-    if now < deadline { send(on: context.channel) } else { promise.succeed(sample) }
+    sendTime = interval.map { sendTime + $0 } ?? now
+    if sendTime < deadline { send(on: context.channel) } else { promise.succeed(sample) }
   }
 
   func channelInactive(context: ChannelHandlerContext) {

@@ -27,6 +27,8 @@ struct FailoverBenchmark {
     var clients: [RESPClient] = []
     for node in followers { clients.append(try await cluster.waitForClient(of: node)) }
     for client in clients { try await write(client) }
+    // A node that has just started does not vote, in case it had granted a lease.
+    try await Task.sleep(for: .milliseconds(200))
     let start = Clock.nanoseconds
     try cluster.kill(leader)
     let milliseconds = try await withThrowingTaskGroup(of: Void.self) { tasks in
