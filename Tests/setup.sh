@@ -51,6 +51,9 @@ for group in $groups; do
     extended)
       has valgrind || add valgrind
       has strip || add binutils
+      has xfs_io || add xfsprogs
+      has qemu-aarch64 || add qemu-user
+      has aarch64-linux-gnu-gcc || { add gcc-aarch64-linux-gnu; add libc6-dev-arm64-cross; }
       has haproxy || add haproxy
       has prometheus || add prometheus
       has prometheus-redis-exporter || add prometheus-redis-exporter

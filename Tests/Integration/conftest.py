@@ -147,7 +147,8 @@ def prerequisites(request):
         for program in marker.args:
             if not shutil.which(program):
                 tiers = filter(request.node.get_closest_marker, ("extended", "containers"))
-                tier = next(tiers, "test")
+                is_slow = request.node.get_closest_marker("slow")
+                tier = next(tiers, "extended" if is_slow else "test")
                 unavailable(f"needs {program}; run `Tests/setup.sh {tier}`")
 
 

@@ -7,6 +7,7 @@
 //   FAULT_KIND    EIO, ENOSPC, EMFILE or EINTR: the call fails with that error.
 //                 SHORT: pread or pwrite transfers a third of the requested bytes.
 //                 TORN: pwrite writes a third of the bytes, then fails with EIO.
+//                 SKIP: fdatasync does nothing, and succeeds.
 //                 DELAY: the call waits, then succeeds. FAULT_DELAY must name a file that holds the
 //                 delay in milliseconds. A change of the file also affects calls that are waiting.
 //   FAULT_NTH     The first matching call to fail, counted from 1.
@@ -35,7 +36,7 @@
 
 static const char *fault_call, *fault_under, *fault_files, *fault_log, *fault_delay;
 static long fault_nth, fault_step, fault_count, matching_calls;
-static int fault_errno, fault_short, fault_torn;
+static int fault_errno, fault_short, fault_torn, fault_skip;
 
 static void report(const char *event, const char *path) {
   char line[PATH_MAX + 64];
@@ -72,6 +73,7 @@ __attribute__((constructor)) static void configure(void) {
   else if (!strcmp(kind, "EINTR")) fault_errno = EINTR;
   else if (!strcmp(kind, "SHORT")) fault_short = 1;
   else if (!strcmp(kind, "TORN")) fault_errno = EIO, fault_short = fault_torn = 1;
+  else if (!strcmp(kind, "SKIP")) fault_skip = 1;
   else if (!strcmp(kind, "DELAY")) fault_delay = required_env("FAULT_DELAY");
   else { fprintf(stderr, "fault_injection: unknown FAULT_KIND %s\n", kind); _exit(99); }
   report("loaded", "");
@@ -176,6 +178,7 @@ ssize_t pwritev(int fd, const struct iovec *buffers, int count, off_t offset) {
 }
 
 int fdatasync(int fd) {
+  if (fault_skip) return should_fail("fdatasync", fd, NULL) ? 0 : REAL(fdatasync)(fd);
   FAIL_IF(should_fail("fdatasync", fd, NULL))
   return REAL(fdatasync)(fd);
 }
