@@ -96,7 +96,10 @@ def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_shar
         node.call("XGROUP", "CREATE", "jobs", group, 0, "MKSTREAM")
     fill(node, lambda: [("XADD", "jobs", "*", "v", os.urandom(500)) for _ in range(200)])
     groups = itertools.count()
-    fill(node, lambda: [f"XREADGROUP GROUP {next(groups)} w COUNT 500 STREAMS jobs >".split()])
+    read = "XREADGROUP GROUP {} w COUNT 500 STREAMS jobs >"
+    # The snapshot that is being written can show that a little more fits.
+    while fill(node, lambda: [read.format(next(groups)).split()]):
+        node.call("RAFT", "SNAPSHOT")
     for command in [
         "XGROUP SETID jobs 0 0",
         "XRETENTION SET jobs MAXLEN 999999",
