@@ -14,7 +14,9 @@ extension RuntimeCluster {
       plan.clientKind != .persistent, let leader = lastLeader
     else { return false }
     let victim = random.pick(nodes.nodes.filter { $0 != leader })
-    func term() throws -> Term? { try nodes.wait { [self] in try? await nodes[victim].status()?.term } }
+    func term() throws -> Term? {
+      try nodes.wait { [self] in try? await nodes[victim].status()?.term }
+    }
     func runClients(for time: Duration) throws {
       let end = nodes.now + time
       for client in 1...plan.clients {
