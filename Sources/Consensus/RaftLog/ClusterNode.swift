@@ -201,6 +201,14 @@ public class ClusterNode: Service, @unchecked Sendable {
   /// The result with which the node stopped, or nil if it has not stopped.
   package final var outcome: Result<Void, any Error>? { termination.currentResult }
 
+  /// An executor that runs tasks on this node's event loop, which saves two thread switches per append.
+  ///
+  /// Pass it to `withTaskExecutorPreference`. The node does nothing else while such a task runs, so
+  /// the task must do little between suspensions, and must never block.
+  public final var taskExecutor: any TaskExecutor {
+    ForwardingExecutor { [self] in runtime.load()?.host.execute($0) ?? false }
+  }
+
   /// The runtime, for callers that use callbacks instead of tasks. Call `prepare` first.
   package final var preparedRuntime: NodeHandle { runtime.load()! }
 

@@ -88,7 +88,7 @@ final class POSIXFile: StorageFile {
   private func writeDirectly(
     _ bytes: Bytes, at offset: Int, trailingZeros count: Int
   ) throws(StorageError) -> Int {
-    guard count > 0, isAligned(bytes) else { return 0 }
+    guard count > 0, bytes.isEmpty || isAligned(bytes) else { return 0 }
     let directFD = directDescriptor()
     guard directFD >= 0 else { return 0 }
     let written = unsafe bytes.span.withUnsafeBytes { (source) -> Int in

@@ -74,15 +74,22 @@ public final class SegmentedLog: Sendable {
   private let reader: SegmentedLogReader
   /// The conditions, such as torn writes, that recovery found and handled when opening the log.
   public let findings: [Finding]
+  /// An executor that resumes a task on the thread that has synced its entries, which saves two
+  /// thread switches per append.
+  ///
+  /// Pass it to `withTaskExecutorPreference`. The log writes nothing while such a task runs, so the
+  /// task must do little between suspensions, and must never block, as `appendBlocking` does.
+  public let taskExecutor: any TaskExecutor
 
   private init(driver: LogDriver, snapshots: StandaloneSnapshots, findings: [Finding]) {
     self.snapshots = snapshots
     self.driver = driver
     self.findings = findings
+    taskExecutor = ForwardingExecutor { driver.runOnWriter($0) }
     reader = SegmentedLogReader(driver)
   }
 
-  deinit { driver.stop() }
+  deinit { driver.abandon() }
 
   // MARK: Opening and closing
 

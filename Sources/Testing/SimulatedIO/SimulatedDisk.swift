@@ -312,7 +312,7 @@ private final class SimulatedFile: StorageFile, @unchecked Sendable {
     try disk.write(inode, name, bytes, offset)
   }
   func write(_ bytes: Bytes, at offset: Int, trailingZeros count: Int) throws(StorageError) {
-    try disk.write(inode, name, bytes, offset)
+    if !bytes.isEmpty { try disk.write(inode, name, bytes, offset) }
     disk.checkZeros(inode, name, offset + bytes.count, count)
   }
   func sync() throws(StorageError) { try disk.sync(inode, name) }

@@ -297,6 +297,26 @@ import Testing
     #expect(try zeroFill(after: [950_000, 100]) == [0, 12288])
   }
 
+  @Test(arguments: [1, 5]) func zeroFillMovesIntoPausesBetweenWrites(milliseconds: Int) throws {
+    let fixture = try EngineFixture {
+      ($0.segmentBytes, $0.initialSegmentBytes, $0.zeroFillBytes) = (1 << 20, 1 << 20, 64 << 10)
+    }
+    var (inlineCount, zeroedEnd) = (0, 0)
+    for now in (1...60).map({ Duration.milliseconds($0 * milliseconds) }) {
+      _ = try fixture.append("entry")
+      while let job = fixture.engine.nextJob(.writer, now: now) {
+        try fixture.execute(job, .writer, at: now)
+        guard case .write(_, let bytes, let offset, let zeros)? = job.steps.first, zeros > 0 else {
+          continue
+        }
+        #expect(offset + bytes.count >= zeroedEnd, "a range was filled twice")
+        zeroedEnd = offset + bytes.count + zeros
+        if !bytes.isEmpty { inlineCount += 1 }
+      }
+    }
+    #expect(inlineCount == (milliseconds == 1 ? 4 : 1))
+  }
+
   /// A reopened log does not zero-fill a range that an earlier boot may already have filled. If a
   /// crash interrupted the rewriting of those blocks, it could leave garbage after the last frame.
   @Test func reopenedLogDoesNotRepeatZeroFill() throws {

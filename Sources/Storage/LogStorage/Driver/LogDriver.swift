@@ -1,3 +1,4 @@
+import Dispatch
 import LogBuffers
 import LogFormat
 import LogIO
@@ -115,6 +116,9 @@ final class LogDriver: Sendable {
   /// The number of accepted appends. `GroupCommitDelay` polls it to detect new appends without
   /// locking the mutex.
   private let arrivals = Atomic<Int>(0)
+  /// The tasks to run after the writer's current job, or `nil` if it accepts none.
+  private let resumedTasks = Mutex<[ForwardingExecutor.Work]?>(nil)
+  private let isRunningTasks = Atomic(false)
 
   init(
     engine: consuming sending LogEngine, directory: any StorageDirectory, lock: any DirectoryLock,
@@ -198,7 +202,15 @@ final class LogDriver: Sendable {
       case .job(let job):
         let start = monotonicNow()
         // Read the counter before the waiters are released and can append again.
-        let (arrived, released) = execute(job, .writer) { _ in arrivals.load(ordering: .relaxed) }
+        let (arrived, released) = execute(job, .writer) { _ in
+          resumedTasks.withLock { $0 = [] }
+          return arrivals.load(ordering: .relaxed)
+        }
+        if let tasks = resumedTasks.withLock({ $0.take() }), !tasks.isEmpty {
+          isRunningTasks.store(true, ordering: .relaxed)
+          for work in tasks { work() }
+          isRunningTasks.store(false, ordering: .relaxed)
+        }
         commitDelay.wait(
           for: released, atMost: (monotonicNow() - start) / 2, since: arrived, arrivals)
       case .sleep(let timeout):
@@ -208,6 +220,11 @@ final class LogDriver: Sendable {
       }
     }
     threadEnded()
+  }
+
+  /// Accepts `work` if the writer thread is completing requests.
+  func runOnWriter(_ work: @escaping ForwardingExecutor.Work) -> Bool {
+    resumedTasks.withLock { $0?.append(work) != nil }
   }
 
   private func runBackground() {
@@ -308,6 +325,12 @@ final class LogDriver: Sendable {
     lock.release()
     reporter.flush()
     stopped.open(.done)
+  }
+
+  /// Stops a log that was released, possibly by a task on the writer thread, for which `stop` waits.
+  func abandon() {
+    guard isRunningTasks.load(ordering: .relaxed) else { return stop() }
+    DispatchQueue.global().async { self.stop() }
   }
 
   // MARK: Requests

@@ -13,6 +13,7 @@ extension LogEngine {
     switch work {
     case .frame(let write, let tickets, let index, let syncs):
       let ordinal = appender.end.ordinal + 1
+      lastWriteTime = now
       appender.commit(write)
       repacker.didWrite(appender.density, at: now)
       if let lastRetained = write.truncateAfter {
@@ -33,6 +34,7 @@ extension LogEngine {
       appender.commit(write)
       repacker.didWrite(appender.density, at: now)
       didSync(through: appender.end.ordinal)
+    case .fill: break
     case .erase(let tickets, let cause):
       failQueuedWrites(cause, [tickets])
     case .sync(let ordinal, let ticket):
@@ -208,7 +210,7 @@ extension LogEngine {
       // The failed write may have left partial data, so the next batch must go to a new segment.
       appender.markTainted()
       erasure = (tickets, cause, write.frameOffsets)
-    case .marker:
+    case .marker, .fill:
       appender.markTainted()
     case .roll, .truncateSegments, .reset, .adopt:
       guard let preallocated = allocator.preallocated, step.fileName == preallocated.name else {

@@ -25,13 +25,15 @@ extension LogEngine {
     if needsSpaceRelease { startSpaceRelease() }
     if appender.isCorrupt || appender.isEnding, let job = earlyRollJob() { return job }
     while let item = queue.first {
+      isFillDue =
+        now - lastWriteTime >= .milliseconds(2) && item.batchBytes ?? .max < options.bulkWriteBytes
       if let job = job(for: item) { return job }
       // No job was started. If the request is still queued, it must wait for other work, such as
       // the preallocation of a segment. Otherwise the request has failed, so try the next request.
       if let next = queue.first, next.tickets == item.tickets { return nil }
     }
     if let markerDeadline, now >= markerDeadline { return markerJob() }
-    return nil
+    return exchange(&isFillDue, with: false) ? fillJob() : nil
   }
 
   mutating func start(_ work: WriterWork, _ steps: [DiskStep]) -> DiskJob {
@@ -185,6 +187,15 @@ extension LogEngine {
     let file = appender.fileName
     return start(
       .marker(write), [.write(file, write.bytes, at: write.offset), .sync(file)])
+  }
+
+  /// Zero-fills ahead, so that no append has to. The sync spares the next append the metadata update.
+  private mutating func fillJob() -> DiskJob? {
+    guard options.syncMode == .always, let range = appender.nextFill(options) else { return nil }
+    appender.didStartFill(range)
+    let file = appender.fileName
+    return start(
+      .fill, [.write(file, [], at: range.lowerBound, trailingZeros: range.count), .sync(file)])
   }
 
   /// Syncs the active segment. If the segment is already synced, the job has no steps.

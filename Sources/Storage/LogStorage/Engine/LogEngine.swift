@@ -109,6 +109,9 @@ package struct LogEngine: ~Copyable {
   /// The time at which the next sync marker is due, or `nil` if none is scheduled. The marker is
   /// written only if the write queue is empty.
   var markerDeadline: Duration?
+  var lastWriteTime = Duration.zero
+  /// Whether the last write was small and followed a pause, so that another pause is likely.
+  var isFillDue = false
   var tailCache: TailCache
   /// Lets readers detect truncations.
   let truncationHistory = TruncationHistory()
@@ -565,6 +568,7 @@ package struct LogEngine: ~Copyable {
       return !queue.isEmpty || needsManifestEdit || erasure != nil || interruptedWork != nil
         || reserve.needsRelease || hardStateStore.needsRewrite
         || appender.isEnding && allocator.preallocated != nil
+        || isFillDue && appender.nextFill(options) != nil
     case .background:
       guard background.isIdle else { return false }
       return cleaner.hasWork || allocator.hasRequest || sealer.hasWork || watermarkWriter.isDue

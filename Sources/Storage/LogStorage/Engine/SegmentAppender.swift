@@ -195,6 +195,16 @@ struct SegmentAppender {
     return min(Layout.roundUpToPage(options.zeroFillBytes), available)
   }
 
+  /// Returns the next range to zero-fill in a pause between writes, if appends will soon reach it.
+  func nextFill(_ options: EngineOptions) -> Range<Int>? {
+    let bytes = Layout.roundUpToPage(options.zeroFillBytes / 4)
+    let limit = min(zeroedEnd + bytes, record.capacity / Layout.page * Layout.page)
+    let isDue = zeroedEnd >= end.offset && zeroedEnd < min(end.offset + bytes, limit)
+    return isDue && !isTainted ? zeroedEnd..<limit : nil
+  }
+
+  mutating func didStartFill(_ range: Range<Int>) { zeroedEnd = range.upperBound }
+
   private func nextFrame(
     _ kind: FrameKind, after end: SegmentEnd, truncateAfter: LogIndex?, manifestEdit: UInt64
   ) -> Frame {

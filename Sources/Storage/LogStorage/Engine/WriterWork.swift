@@ -18,6 +18,8 @@ indirect enum WriterWork {
   case frame(FramedWrite, tickets: ClosedRange<Ticket>, index: LogIndex, syncs: Bool)
   /// Writes and syncs a sync marker.
   case marker(FramedWrite)
+  /// Writes and syncs zeros ahead of the frames.
+  case fill
   /// Erases the frames of a failed write, so that recovery cannot restore its entries. The failure
   /// is reported to the callers only afterward.
   case erase(tickets: ClosedRange<Ticket>, LogError)
@@ -63,7 +65,7 @@ extension WriterWork {
       .adopt(_, let update, _),
       .flushManifest(let update, _), .compact(let update, _, _), .close(let update, _):
       update
-    case .frame, .marker, .erase, .sync, .hardState, .rewriteVotes, .releaseReserve: nil
+    case .frame, .marker, .fill, .erase, .sync, .hardState, .rewriteVotes, .releaseReserve: nil
     }
   }
 }

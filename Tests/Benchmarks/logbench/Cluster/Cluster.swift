@@ -33,6 +33,9 @@ struct Cluster: ParsableCommand {
   )
   var rate: Int?
 
+  @Flag(help: "Run the clients on the leader's task executor (embedded only).")
+  var inline = false
+
   @Option(help: "The size of each payload or value, in bytes.")
   var bytes = 256
 
@@ -57,6 +60,7 @@ struct Cluster: ParsableCommand {
     guard rate.map({ $0 > 0 && kind == .daemons && pipeline == 1 }) ?? true else {
       throw ValidationError("--rate must be positive, and needs daemons without --pipeline.")
     }
+    guard !inline || kind == .embedded else { throw ValidationError("--inline needs embedded.") }
     guard (1...1 << 20).contains(bytes) else {
       throw ValidationError("--bytes must be between 1 and \(1 << 20).")
     }
@@ -73,7 +77,7 @@ struct Cluster: ParsableCommand {
     try common.report("logbench.cluster/1", legend: Self.legend) { workspace, report in
       let bench = ClusterBenchmark(
         workspace: workspace, kind: kind,
-        load: ClientLoad(bytes: bytes, pipeline: pipeline, rate: rate),
+        load: ClientLoad(bytes: bytes, pipeline: pipeline, rate: rate, isInline: inline),
         schedule: schedule, externalBenchmarks: externalBenchmarks, includesBaseline: rate == nil)
       try bench.measure(clients.values) { result in
         for row in result.rows { try report.row(row) }
@@ -114,6 +118,7 @@ struct ClientLoad {
   var pipeline = 1
   /// The requests per second of all clients, or `nil` if each follows the last reply at once.
   var rate: Int?
+  var isInline = false
   /// Whether clients send `GET` instead of `SET`.
   var isReadOnly = false
   /// Generates the arguments of each command, which replaces `SET` or `GET`.

@@ -51,7 +51,9 @@ struct EmbeddedCluster: SystemUnderTest {
     let payloads = Payloads.random(count: clients, bytes: load.bytes)
     return try blocking {
       let leader = try await leader()
-      return try await Sample.ofTasks(payloads, for: nanoseconds) {
+      return try await Sample.ofTasks(
+        payloads, for: nanoseconds, on: load.isInline ? leader.taskExecutor : nil
+      ) {
         try await Self.append($0, to: leader)
       }
     }

@@ -1,4 +1,5 @@
 import LogBuffers
+import LogIO
 
 /// The measurements from one timed run.
 struct Sample: Sendable {
@@ -35,16 +36,33 @@ struct Sample: Sendable {
     return sample
   }
 
+  /// Calls `body` at a fixed rate. It returns its latency, to which any wait for its predecessor adds.
+  static func paced<Failure>(
+    at rate: Int, for nanoseconds: UInt64, _ body: () throws(Failure) -> UInt64
+  ) throws(Failure) -> Sample {
+    var (sample, backlog) = (Sample(nanoseconds: nanoseconds), UInt64(0))
+    let (start, interval, parker) = (Clock.nanoseconds, 1_000_000_000 / rate, Parker())
+    for due in stride(from: start, to: start + nanoseconds, by: interval) {
+      while case let now = Clock.nanoseconds, now < due {
+        parker.park(timeout: .nanoseconds(due - now))
+      }
+      let latency = try backlog + body()
+      sample.add(latency)
+      backlog = latency - min(latency, UInt64(interval))
+    }
+    return sample
+  }
+
   /// Runs one task per payload for the given duration. Each calls `append` in a loop, and counts
   /// the calls that return `true`.
   static func ofTasks(
-    _ payloads: [Bytes], for nanoseconds: UInt64,
+    _ payloads: [Bytes], for nanoseconds: UInt64, on executor: (any TaskExecutor)? = nil,
     _ append: @escaping @Sendable (Bytes) async throws -> Bool
   ) async throws -> Sample {
     try await withThrowingTaskGroup(of: Sample.self) { tasks in
       let start = Clock.nanoseconds
       for payload in payloads {
-        tasks.addTask {
+        tasks.addTask(executorPreference: executor) {
           var (sample, now) = (Sample(), Clock.nanoseconds)
           while now < start + nanoseconds {
             let isAppended = try await append(payload)

@@ -29,6 +29,9 @@ struct AppendBenchmark {
       result.peakBytes = max(result.peakBytes, PeakMemory.bytes)
       result.comparison.raftlog.add(sample)
       try compactAndQuiesce(log)
+      if case .paced(let rate) = scenario.appenders {
+        return try probe.run(at: rate, for: schedule.nanoseconds)
+      }
       try probe.run(for: schedule.nanoseconds)
       try result.comparison.sampleExternalBenchmarks(
         scenario.substitutions, seconds: schedule.seconds, in: workspace)

@@ -27,7 +27,14 @@ struct AppendLoad {
       switch scenario.appenders {
       case .batched: try appendBlocking(payloads, until: start + nanoseconds)
       case .threads: try appendOnThreads(until: start + nanoseconds)
-      case .tasks: try appendInTasks(for: nanoseconds)
+      case .tasks: try appendInTasks(for: nanoseconds, on: nil)
+      case .executorTasks: try appendInTasks(for: nanoseconds, on: log.taskExecutor)
+      case .paced(let rate):
+        try Sample.paced(at: rate, for: nanoseconds) {
+          let start = Clock.nanoseconds
+          try log.appendBlocking(contentsOf: payloads)
+          return Clock.nanoseconds - start
+        }
       }
     sample.nanoseconds = Clock.nanoseconds - start
     return sample
@@ -53,9 +60,11 @@ struct AppendLoad {
     return try results.withLock { $0 }.reduce(into: Sample()) { $0.merge(try $1.get()) }
   }
 
-  private func appendInTasks(for nanoseconds: UInt64) throws -> Sample {
+  private func appendInTasks(for nanoseconds: UInt64, on executor: (any TaskExecutor)?) throws
+    -> Sample
+  {
     try blocking { [log] in
-      try await Sample.ofTasks(payloads, for: nanoseconds) { payload in
+      try await Sample.ofTasks(payloads, for: nanoseconds, on: executor) { payload in
         try await log.append(payload)
         return true
       }

@@ -39,6 +39,15 @@ struct AppendProbe {
     } catch  where error.isUnsupported {}
   }
 
+  /// Takes one sample at a fixed rate, with `O_DIRECT` if possible.
+  mutating func run(at rate: Int, for nanoseconds: UInt64) throws {
+    let isDirect = (try? write(isDirect: true, writesMax: 1)) != nil
+    let sample = try Sample.paced(at: rate, for: nanoseconds) {
+      try write(isDirect: isDirect, writesMax: 1).nanoseconds
+    }
+    if isDirect { direct.add(sample) } else { buffered.add(sample) }
+  }
+
   /// Prepares a file and overwrites `bytes` of it with one sync per MiB, using `O_DIRECT` if
   /// possible.
   ///

@@ -9,22 +9,31 @@ struct AppendScenario {
     case threads(Int)
     /// Tasks that each append one record per async call.
     case tasks(Int)
+    /// The same on `SegmentedLog.taskExecutor`.
+    case executorTasks(Int)
+    /// One thread that pauses between appends.
+    case paced(perSecond: Int)
   }
 
   let recordBytes: Int
   let appenders: Appenders
 
-  static let all: [AppendScenario] =
+  static let all =
+    closedLoops + [AppendScenario(recordBytes: 16 << 10, appenders: .paced(perSecond: 200))]
+  private static let closedLoops: [AppendScenario] =
     [128, 1 << 10, 16 << 10].flatMap { bytes in
       [1, 64].map { AppendScenario(recordBytes: bytes, appenders: .batched(records: $0)) }
     } + [1, 16, 64].map { AppendScenario(recordBytes: 1 << 10, appenders: .threads($0)) }
     + [1, 16, 64].map { AppendScenario(recordBytes: 1 << 10, appenders: .tasks($0)) }
+    + [1, 64].map { AppendScenario(recordBytes: 1 << 10, appenders: .executorTasks($0)) }
 
   var name: String {
     let size = TextFormat.bytes(recordBytes)
     return switch appenders {
     case .batched(let records): "\(size) x \(records)"
     case .threads(let count): "\(size), \(count) thread\(count == 1 ? "" : "s")"
+    case .paced(let rate): "\(size) at \(rate)/s"
+    case .executorTasks(let count): "\(size), \(count) inline"
     case .tasks(let count): "\(size), \(count) task\(count == 1 ? "" : "s")"
     }
   }
@@ -32,14 +41,15 @@ struct AppendScenario {
   /// The number of records per commit, assuming that every commit includes all appenders.
   var recordsPerCommit: Int {
     switch appenders {
-    case .batched(let count), .threads(let count), .tasks(let count): count
+    case .batched(let count): count
+    default: appenderCount
     }
   }
 
   var appenderCount: Int {
     switch appenders {
-    case .batched: 1
-    case .threads(let count), .tasks(let count): count
+    case .batched, .paced: 1
+    case .threads(let count), .tasks(let count), .executorTasks(let count): count
     }
   }
 

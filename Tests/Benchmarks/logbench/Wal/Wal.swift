@@ -89,6 +89,7 @@ struct Wal: ParsableCommand {
   private static let legend = """
     device: raw synced writes of the same payload, buffered or O_DIRECT, whichever is faster
     ops/s and CPU: records per second, and CPU time per record
+    inline: tasks on the log's task executor
     cached: the fraction of the log in the page cache before the replay
     raw: a raw read of the same segments, with O_DIRECT (cold) or from the page cache (warm)
     ratio: the log's throughput divided by that of the device, the raw read or the named program
