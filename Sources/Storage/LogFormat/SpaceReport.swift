@@ -78,8 +78,8 @@ public struct SpaceReport: Hashable, Sendable {
 
   /// Returns the most that entries of `bytes` take from `freeBytes`, if they also add `stateBytes`.
   package func cost(of use: SpaceUse, bytes: Int, stateBytes: Int) -> Int {
-    let isCopied = countsSnapshots && (use == .growth || use == .records)
-    return (isCopied ? 2 : 1) * (bytes + stateBytes) + 2 * Layout.page
+    let (copies, addsData) = (countsSnapshots ? 2 : 1, use == .growth || use == .records)
+    return (addsData ? copies : 1) * bytes + copies * stateBytes + 2 * Layout.page
   }
 
   /// Decides on a request, after requests that cost `pendingBytes` and are not in the report.
@@ -97,7 +97,10 @@ public struct SpaceReport: Hashable, Sendable {
     switch use {
     case .records where bytes > limit: return .tooLarge(limit: limit)
     case .growth where bytes > limit && cost > promised && !isFull: return .tooLarge(limit: limit)
-    case .growth, .records: if isFull || cost > promised { return .full }
+    case .growth, .records:
+      // `stateBytes` is only a bound, so one request at a time may risk the share of deliveries.
+      if isFull || cost - 2 * min(stateBytes, stepBytes) > promised { return .full }
+      needed = min(cost, promised)
     case .cleaning: needed -= cleanerBytes
     case .delivery, .claim, .deletion, .reset:
       guard promised > 0 else {

@@ -6,6 +6,7 @@ import os
 import random
 import shutil
 import signal
+import socket
 
 import pytest
 import redis
@@ -110,6 +111,30 @@ def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_shar
             node.call(*command.split())
     node.call(*"XAUTOCLAIM jobs 0 w 0 0 COUNT 1 JUSTID".split())
     assert node.call("DEL", "jobs") == 1
+    wait_for_space(node)
+
+
+@pytest.mark.parametrize(
+    ("value_bytes", "command"), [(1_000_000, "GETEX v"), (1, "SET v 1 NX GET")]
+)
+def test_concurrent_stored_replies_are_rejected_only_at_their_limit(network, value_bytes, command):
+    network.create(1, volume_bytes=64 * MIB)
+    node = network.start(size=1)[1]
+    node.call("SET", "v", os.urandom(value_bytes))
+    for _ in range(600):
+        node.call("XADD", "s", "*", "v", os.urandom(65_000))
+    sessions = [node.call("RAFT", "SESSION") for _ in range(60)]
+    connections = [
+        socket.create_connection((node.host, node.client_port), TIMEOUT) for _ in sessions
+    ]
+    for connection, session in zip(connections, sessions, strict=True):
+        connection.sendall(f"RAFT SESSION {session} 1 {command} EX 9999\r\n".encode())
+    replies = set()
+    for connection in connections:
+        with connection:
+            replies.add(connection.recv(2))
+    assert replies == ({b"$1", b"-M"} if value_bytes > 1 else {b"$1"})
+    assert node.call("DEL", "s") == 1
     wait_for_space(node)
 
 

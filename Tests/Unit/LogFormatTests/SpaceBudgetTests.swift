@@ -85,6 +85,14 @@ import Testing
     #expect(report.admission(of: .reset, bytes: 100) == .lastResort)
   }
 
+  @Test(arguments: SpaceUse.allCases) func costCoversTheStateInBothSnapshots(use: SpaceUse) {
+    let reports = [1, 3].map { steps in
+      budget(isQuota: false) { $0.nextSnapshotBytes = steps * Self.step }.report
+    }
+    let cost = reports[0].cost(of: use, bytes: 100, stateBytes: 2 * Self.step)
+    #expect(cost >= reports[0].freeBytes - reports[1].freeBytes)
+  }
+
   @Test func requestsInFlightCountUntilTheyAreReported() {
     let report = budget(live: log(live: 54)).report
     #expect(report.admission(of: .growth, bytes: 100, pendingBytes: 2 * Self.step) == .wait)

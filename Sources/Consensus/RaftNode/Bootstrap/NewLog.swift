@@ -18,7 +18,6 @@ package struct NewLog: ~Copyable {
   private let boundary: LogPosition
   private let member: Member?
   private let term: Term
-  private let compression: Compression
   private var random: SplitMix64
   private var engine: LogEngine
   private var driver: SynchronousDriver
@@ -71,7 +70,6 @@ package struct NewLog: ~Copyable {
       try driver.run(&engine, untilDurable: ticket)
     }
     if node == nil, time != nil { _ = try engine.recordSnapshot() }
-    compression = directory.freeBytes / 2 < dataBytes ? .thorough : .lz4
     self.directory = directory
     self.boundary = boundary
     self.time = time ?? .epoch
@@ -108,7 +106,7 @@ package struct NewLog: ~Copyable {
   private mutating func appendBatch() throws {
     let entries = exchange(&self.batch, with: ([], 0)).entries
     guard !entries.isEmpty else { return }
-    let batch = try Batch(encoding: entries, group: group, compression: compression)
+    let batch = try Batch(encoding: entries, group: group, compression: .thorough)
     let ticket = try engine.append(batch, from: entries[0].index)
     pendingBytes += batch.bytes.count + Layout.page
     guard pendingBytes >= Self.pendingBytesMax else { return }

@@ -8,6 +8,8 @@ package struct ProposalOptions: Hashable, Sendable {
   package var kind: EntryKind
   package var spaceUse: SpaceUse
   package var stateBytes = 0
+  /// Whether `stateBytes` limits batching, because the leader admits or rejects a batch as a whole.
+  package var isSpaceShort = false
 
   package init(
     fence: Term? = nil, expectedLastIndex: LogIndex? = nil, kind: EntryKind = .data,

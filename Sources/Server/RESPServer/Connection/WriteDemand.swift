@@ -26,7 +26,7 @@ struct WriteDemand {
   private(set) var deliveryBytes = 0
   /// The number of groups and records that the commands look up, even if they change nothing.
   private(set) var lookupCount = 0
-  /// Whether the reply, which a session would store, can be larger than one number or error.
+  /// Whether the reply, which a session would store, can be large.
   private(set) var returnsValues = false
   private(set) var hasRecords = false
   /// Whether a command adds a session, an expiry time or a setting, which enlarges a snapshot.
@@ -41,8 +41,11 @@ struct WriteDemand {
   /// What the commands do to the disk. `isInSession` applies to a transaction as a whole.
   func spaceUse(isInSession: Bool) -> SpaceUse {
     // One request must not use up the share of deliveries. An ordinary read stays below these limits.
-    if growth == .data || deliveryBytes > 4 << 20 || consumerBytes > 256 << 10 { return .growth }
-    if addsMetadata || isInSession && returnsValues { return .delivery }
+    if growth == .data || deliveryBytes > 4 << 20 && groupCount > 1024 || consumerBytes > 256 << 10
+    {
+      return .growth
+    }
+    if addsMetadata || isInSession && (returnsValues || writeCount > 1) { return .delivery }
     if growth == .consumers, groupCount <= 64, !isInSession { return .claim }
     return growth > .nothing ? .delivery : .deletion
   }
@@ -58,7 +61,7 @@ struct WriteDemand {
     if write.canGrow { growth = .data }
     if case .session(.perform(let inner, _)) = write { return add(inner) }
     writeCount += 1
-    if write.repliesWithStoredValue || writeCount > 1 { returnsValues = true }
+    if write.repliesWithStoredValue || writeCount > 16 { returnsValues = true }
     switch write {
     case .appendToStream: hasRecords = true
     case .session, .expire, .getAndExpire: addsMetadata = true

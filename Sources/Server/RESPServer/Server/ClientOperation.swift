@@ -164,7 +164,7 @@ final class ClientOperation: @unchecked Sendable {
       }
       let entry = admitted.encodeEntry()
       work = .write(entry, count: count)
-      options.stateBytes = admitted.stateBytes
+      (options.stateBytes, options.isSpaceShort) = (admitted.stateBytes, isClassified)
       if entry.count > service.batchBytesMax,
         admitted.requests.contains(where: { admitted.demand(of: $0).hasRecords })
       {
