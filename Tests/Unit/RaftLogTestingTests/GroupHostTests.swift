@@ -124,14 +124,18 @@ import Testing
     }
   }
 
-  @Test func scrubRepairsASleepingGroup() async throws {
-    try await withHosts(configure: { $0.options.scrubCycle = .seconds(60) }) { hosts in
+  @Test(arguments: [false, true]) func scrubRepairsASleepingGroupOrItsLastCopy(shrinks: Bool)
+    async throws
+  {
+    try await withHosts(configure: { $0.options.scrubCycle = .seconds(shrinks ? 86400 : 60) }) {
+      hosts in
       let log = try await hosts[1].group("a")!
       for _ in 0..<20 { try await log.append([2]) }
       try await hosts.sleep(for: .seconds(10))
       let disk = hosts.platform(of: 1).disks[log.configuration.directory]!
       let name = try disk.list().first { $0.name.hasSuffix(".wal") }!.name
       try disk.open(name, .update).write([1, 2, 3], at: 8300)
+      if shrinks { try await hosts[2].setMembers(of: "a", to: [1]) }
       try await hosts.sleep(for: .seconds(130))
       #expect(disk.state.entries[name] == nil)
       #expect(try await entryCount(hosts[1]) == 21)
@@ -193,6 +197,46 @@ import Testing
       for id in NodeID(1)...2 { try hosts.restart(id) }
       await #expect(throws: GroupError.self) { try await hosts[1].group("a")?.append([2]) }
       #expect(hosts[1].readiness() == .removed)
+    }
+  }
+
+  @Test func hostOfAnotherClusterIsNeitherLinkedNorRemoved() async throws {
+    let other = try Hosts(hosts: 3, seed: 99) { GroupHost($0) { ReplicatedLog(configuration: $0) } }
+    try await other.run { _ = try await other[3].create("b", members: [3]).append([1]) }
+    other.kill(3)
+    try await withHosts(members: [1]) { hosts in
+      hosts.kill(3)
+      try await hosts[1].removeHost(3)
+      hosts[disksOf: 3] = other[disksOf: 3]
+      try hosts.restart(3)
+      try await hosts.sleep(for: .seconds(10))
+      #expect(hosts[3].readiness().reason == .noQuorum)
+      #expect(try await entryCount(hosts[3], in: "b") == 1)
+    }
+  }
+
+  @Test(arguments: [NodeID(2), 3], [false, true])
+  func fullOrStalledMemberDelaysNeitherWritesNorMoves(bad: NodeID, isFull: Bool) async throws {
+    try await withHosts(4, members: [1]) { hosts in
+      let names = ["a", "b", "c", "d", "e", "f"]
+      for name in names {
+        try await hosts[1].create(name, members: [1])
+        try await hosts[1].setMembers(of: name, to: [1, 2, 3])
+      }
+      let (platform, good) = (hosts.platform(of: bad), hosts[5 - bad])
+      if isFull { platform.capacity = 0 }
+      for name in names {
+        if !isFull { platform.stalls[name] = [.writer: hosts.world.now + 300_000_000_000] }
+        _ = try? await good.group(name)!.append(Blobs.set(1, bytes: 900_000))
+      }
+      try await hosts.sleep(for: .seconds(30))
+      for i in 0..<60 {
+        let (start, name) = (hosts.now, names[i % 6])
+        if i >= 54 { try await good.move(name, from: 1, to: 4) }
+        try await good.group(name)!.append([1])
+        #expect(hosts.now - start < .seconds(i < 54 ? 1 : 5))
+        try await hosts.sleep(for: .milliseconds(300))
+      }
     }
   }
 

@@ -46,6 +46,10 @@ public struct Status: Hashable, Sendable {
     /// Whether the follower has replied within the last eight election timeouts. A new leader
     /// assumes at first that all followers are responsive.
     public var isResponsive: Bool
+    /// Whether the follower's disk is full, and the leader's is not.
+    package var lacksSpace = false
+    /// Whether the follower is shutting down or stalled. The runtime sets this.
+    package var declinesLeadership = false
   }
 
   /// This node's ID.
@@ -132,7 +136,9 @@ extension RaftCore {
     switch role {
     case .leader(let leader):
       let cutoff = server.now - server.electionTimeout * 8
-      peers = leader.peers.map { Status.Peer($0, responsiveSince: cutoff) }
+      peers = leader.peers.map {
+        Status.Peer($0, responsiveSince: cutoff, isLeaderFull: server.space.isFull)
+      }
       leaderCommit = server.log.commit
     case .follower(let follower): leaderCommit = follower.leaderCommit
     default: halt = role.haltReason
@@ -148,8 +154,19 @@ extension RaftCore {
   }
 }
 
+extension Status {
+  /// Returns the best voter to take over from this leader: one with space, and then with most entries.
+  package func successor(where isEligible: (Peer) -> Bool) -> NodeID? {
+    peers.filter {
+      $0.state == .replicating && $0.isResponsive && !$0.declinesLeadership
+        && configuration.configuration.isVoter($0.id) && isEligible($0)
+    }.max { $0.lacksSpace == $1.lacksSpace ? $0.match < $1.match : $0.lacksSpace }?.id
+  }
+}
+
 extension Status.Peer {
-  init(_ progress: Progress, responsiveSince cutoff: Duration) {
+  init(_ progress: Progress, responsiveSince cutoff: Duration, isLeaderFull: Bool) {
+    lacksSpace = progress.space.report.isFull && !isLeaderFull
     isResponsive = progress.lastContact >= cutoff
     id = progress.id
     match = progress.match

@@ -261,6 +261,15 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
   public func replaceHost(_ old: NodeID, with new: NodeID, at address: String)
     async throws(GroupError)
   {
+    try await request { runtime in
+      try await runtime.catchUp()
+      let known = try runtime.readDirectory { $0.hosts.map(\.id) + $0.removedHosts }
+      guard old != configuration.id, old != new, known.contains(old) else {
+        throw GroupError(
+          .invalidRequest,
+          "cannot replace host \(old); name one of \(known) other than this host and the new one")
+      }
+    }
     try await addHost(new, at: address)
     try await drainHost(old, to: new)
     try await removeHost(old)
@@ -280,7 +289,10 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
     async throws(GroupError) -> [GroupIdentity: LogIndex]
   {
     var (indices, failures) = ([GroupIdentity: LogIndex](), [String: any Error]())
-    for placement in try await groups()
+    // Each group without a leader takes a timeout, so those come last.
+    let placements = try await groups()
+    let led = Set((status()?.replicas ?? []).filter { $0.leadership?.leader != nil }.map(\.group))
+    for placement in placements.sorted(by: { led.contains($0.group) && !led.contains($1.group) })
     where (placement.members + placement.leaving).contains(configuration.id) {
       let id = placement.group
       do {

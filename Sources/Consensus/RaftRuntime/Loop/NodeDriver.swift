@@ -510,9 +510,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     }
     guard !isHandingOver else { return }
     guard let member = stage.member,
-      let successor = member.node.status.successor(except: {
-        triedSuccessors.contains($0) || peers.declinesLeadership($0)
-      })
+      let successor = peers.status(of: member).successor(where: { !triedSuccessors.contains($0.id) }
+      )
     else { return exchange(&resignations, with: []).forEach { $0() } }
     isHandingOver = true
     let timeout = member.node.operationTimeout
@@ -609,18 +608,5 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     host.execute(on: .stateMachine) { [applier] in applier.shutdown() }
     io.shutdown()
     onStop(error)
-  }
-}
-
-extension Status {
-  /// The best target for a leadership transfer: the voter with the highest match index among the
-  /// responsive peers in the `replicating` state. Nil if there is no such voter or this node is not
-  /// the leader.
-  fileprivate func successor(except isExcluded: (NodeID) -> Bool) -> NodeID? {
-    guard role == .leader else { return nil }
-    return peers.filter {
-      $0.state == .replicating && $0.isResponsive && configuration.configuration.isVoter($0.id)
-        && !isExcluded($0.id)
-    }.max { $0.match < $1.match }?.id
   }
 }

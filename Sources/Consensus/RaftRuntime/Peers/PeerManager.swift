@@ -158,6 +158,9 @@ final class PeerManager: @unchecked Sendable {
       status.clientAddresses[peer.id] = PeerAddress("\(peer.id)=\(address)")?.address
       status.supportedVersions[peer.id] = registry.supportedVersion(of: peer.incarnation)
     }
+    for i in status.peers.indices {
+      status.peers[i].declinesLeadership = declinesLeadership(status.peers[i].id)
+    }
     status.clientAddresses[status.id] = clientAddress
     status.differingReplicas = member.comparisons.verdict.differing
     status.comparisonIDs = member.digester.completedIDs

@@ -56,19 +56,24 @@ final class HostMonitor: @unchecked Sendable {
     }
     let sheds =
       problem != nil || hosts.contains { $0.id == runtime.configuration.id && $0.isDraining }
-    load.acceptsLeaders = !sheds && runtime.readiness.isReady
+    let isFull = !runtime.budget.withLock { $0.hasRoomForGroup }
+    load.acceptsLeaders = !sheds && !isFull && runtime.readiness.isReady
     let directory = runtime.supervisor(of: 0)
     load.directoryIncarnation =
       directory?.replica?.state.withLock {
         $0.leadership == nil ? nil : $0.identity?.incarnation.high
       } ?? 0
     load.hasDirectoryLeader = directory?.replica?.state.withLock { $0.leadership?.leader } != nil
+    if let id = directory?.replica?.state.withLock({
+      $0.leadership == nil ? nil : $0.identity?.group
+    }) {
+      runtime.network.setCluster(id)
+    }
     if isRound {
       directory?.signal()
       let status = runtime.status
       load.leaderCount = status.leaderCount
       for (gauge, value) in gauges { gauge.record(value(status)) }
-      let isFull = !runtime.budget.withLock { $0.hasRoomForGroup }
       for replica in runtime.supervisors.compactMap(\.replica) {
         replica.fireAlarmIfDue(at: now)
         if isFull { replica.releaseSpace() }

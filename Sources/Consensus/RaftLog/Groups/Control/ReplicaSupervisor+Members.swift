@@ -7,6 +7,7 @@ extension ReplicaSupervisor {
     case change(ClusterChange)
     /// A member is catching up, or a change has yet to commit.
     case wait(for: NodeID?)
+    case resign
     case settle(LogIndex)
   }
 
@@ -24,6 +25,7 @@ extension ReplicaSupervisor {
     defer { queuedChange = nil }
     try await runtime.changes(on: target).pass(ticket) {
       guard isWanted(record.revision) else { return }
+      var isScrubbed = false
       while true {
         // With these reads, the record is at least as new as any that an earlier leader has used.
         _ = try await node.preparedRuntime.attemptLinearizableRead()
@@ -31,7 +33,14 @@ extension ReplicaSupervisor {
         guard let (step, record) = try await nextStep(of: node, in: view.term) else { return }
         switch step {
         case .change(let change):
+          // This log is about to be the only copy.
+          if case .remove = change, record.hosts == [localID], !exchange(&isScrubbed, with: true),
+            let file = try await node.scrub().corruptFiles.first
+          {
+            throw GroupError(.replicaFailed, file)
+          }
           try await node.preparedRuntime.changeCluster(change, in: view.term)
+        case .resign: try await transferLeadership { record.hosts.contains($0.id) }
         case .wait: try await runtime.pause(for: runtime.electionTimeout / 15)
         case .settle(let index):
           try await runtime.change(
@@ -78,14 +87,13 @@ extension ReplicaSupervisor {
       return .change(.add(GroupSessions.address(of: host), as: .joining, replacing: nil))
     }
     guard missing.isEmpty else { return ready.isEmpty ? nil : .wait(for: ready[0]) }
+    if record.hosts.count == 1, record.hosts != [localID] { return .resign }
     let responsive = status.peers.filter(\.isResponsive).map(\.id)
     let others = unwanted.map(\.id).filter { $0 != localID }
     if let host = others.first(where: { !responsive.contains($0) }) ?? others.first {
       return .change(.remove(host))
     }
-    guard unwanted.isEmpty else {
-      return responsive.first.map { .change(.transferLeadership(to: $0)) } ?? .wait(for: nil)
-    }
+    guard unwanted.isEmpty else { return .resign }
     return record.isSettled ? nil : .settle(status.configuration.index)
   }
 }

@@ -40,6 +40,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   private var foundingDeadline: Duration?
   private var hasReportedStart = false
   private var isDeleting = false
+  /// When each host that has failed to take over may be asked again.
+  private var successorRetries: [NodeID: Duration] = [:]
   private var release: Release
 
   init(_ group: GroupIdentity, isStored: Bool, in runtime: HostRuntime) {
@@ -129,13 +131,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
   /// Takes the next steps, and returns the time after which to continue without a signal.
   private func maintain() async throws -> Duration? {
     if let successor {
-      if let node, case let view = node.leadershipPublisher.current, view.isLeader,
-        (try? await node.status())?.peers.first(where: { $0.id == successor })?.state
-          == .replicating
-      {
-        try? await node.preparedRuntime.changeCluster(
-          .transferLeadership(to: successor), in: view.term)
-      }
+      try? await transferLeadership { $0.id == successor && !$0.lacksSpace }
       self.successor = nil
     }
     if let outcome = node?.outcome {
@@ -183,6 +179,22 @@ final class ReplicaSupervisor: @unchecked Sendable {
     if group != .directory, let delay = try await enroll(record) { return delay }
     try await reconcileMembers()
     return nil
+  }
+
+  /// Transfers leadership, if an eligible voter keeps up. Writes wait for a transfer, so it must not fail often.
+  func transferLeadership(where isEligible: (Status.Peer) -> Bool) async throws {
+    guard let node, let first = try await node.status() else { return }
+    func successor(in status: Status?) -> NodeID? {
+      status?.successor {
+        isEligible($0) && $0.match >= first.commit && runtime.network.isUp($0.id)
+          && successorRetries[$0.id] ?? .zero <= runtime.loop.now
+      }
+    }
+    if successor(in: first) == nil { try await runtime.pause(for: runtime.electionTimeout / 15) }
+    guard let target = successor(in: try await node.status()) else { return }
+    successorRetries[target] = runtime.loop.now + runtime.electionTimeout * 10
+    try await node.preparedRuntime.changeCluster(.transferLeadership(to: target), in: first.term)
+    successorRetries = [:]
   }
 
   // MARK: Starting and stopping

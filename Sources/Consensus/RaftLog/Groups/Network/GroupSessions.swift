@@ -33,7 +33,7 @@ final class GroupSessions: @unchecked Sendable {
   private static let backoffMin = Duration.milliseconds(20)
 
   /// Nil unless the node is listening.
-  private var delegate: (any PeerDelegate)?
+  private(set) var delegate: (any PeerDelegate)?
   private unowned let replica: ReplicaHost
   private var outbound: [Outbound] = []
   private var inbound: [Inbound] = []

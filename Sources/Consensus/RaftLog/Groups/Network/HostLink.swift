@@ -17,7 +17,8 @@ import DequeModule
 ///         40    4  groups that the sender leads
 ///         44    1  1 if the sender accepts more
 ///         45    8  part of the incarnation of its directory replica, or 0
-///         53       frames; a message without any is a heartbeat
+///         53    1  flags: 1 its directory replica has a leader, 2 the recipient was removed
+///         54       frames; a message without any is a heartbeat
 package struct HostLink: Sendable {
   package struct Load: Hashable, Sendable {
     var leaderCount = 0

@@ -15,6 +15,8 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
     let undeliveredBytes = Atomic(0)
     /// The epoch that the groups know of.
     var reportedEpoch: UInt64?
+    /// Whether the last handshake has shown that the peer is in this cluster.
+    var isVerified = false
 
     init(_ id: NodeID, boot: UID) {
       self.id = id
@@ -22,9 +24,9 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
     }
   }
 
-  /// Takes the place of a group ID, so that hosts and single nodes refuse each other. The last byte
-  /// is the version of the protocol between hosts.
-  private static let protocolID = UID(high: 0x7261_6674_6C6F_6720, low: 0x686F_7374_7320_0001)
+  /// The low half of the group ID in a handshake, so that hosts and single nodes refuse each other.
+  /// The last byte is the version of the protocol between hosts.
+  private static let protocolID: UInt64 = 0x686F_7374_7320_0001
   private static let advertisedMax = 64
 
   private let base: any NodeHost
@@ -37,6 +39,8 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
   /// The connected hosts, of which a lagging host may not know otherwise.
   private var advertised: [PeerAddress] = []
   private var load = HostLink.Load()
+  /// The high half identifies the directory group, or is 0 while this host does not know it.
+  private var cluster = UID(high: 0, low: protocolID)
   private var removed: [NodeID] = []
 
   init(_ options: ReplicatedLogOptions, on base: any NodeHost) {
@@ -86,6 +90,14 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
     updateConnections()
   }
 
+  /// Refuses the hosts of other clusters from now on, and disconnects them.
+  func setCluster(_ id: UID) {
+    let high = (id.high ^ id.low) | 1
+    if exchange(&cluster, with: UID(high: high, low: Self.protocolID)).high != high {
+      base.announce()
+    }
+  }
+
   func close() {
     runtime = nil
     base.closeAll()
@@ -130,7 +142,8 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
   /// Sends what a link has, and tells the groups if it has gone down or come up.
   private func flush(_ peer: Peer) {
     var load = load
-    load.isReceiverRemoved = removed.contains(peer.id)
+    load.isReceiverRemoved = peer.isVerified && removed.contains(peer.id)
+    if !peer.isVerified { load.directoryIncarnation = 0 }
     while let message = peer.link.withLock({ $0.nextMessage(load: load) }) {
       if base.send(Packet(Envelope(from: options.id, to: peer.id, term: 0, .runtime(message)))) {
         continue
@@ -153,7 +166,7 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
 
   var hello: Hello {
     let identity = PeerIdentity(
-      id: options.id, incarnation: boot, group: Self.protocolID, isBootstrapped: true)
+      id: options.id, incarnation: boot, group: cluster, isBootstrapped: true)
     var hello = Hello(identity, address: localAddress.address, clientAddress: "")
     (hello.clusterName, hello.requestTime) = (options.node.clusterName, base.now.totalMilliseconds)
     return hello
@@ -170,8 +183,10 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
     guard hello.versions.overlaps(Hello.supportedVersions) else {
       throw .unsupportedVersions(hello.versions)
     }
-    guard peer.group == Self.protocolID else {
-      throw .groupMismatch(peer: peer.group ?? UID(high: 0, low: 0), local: Self.protocolID)
+    guard let group = peer.group, group.low == cluster.low,
+      group == cluster || group.high == 0 || cluster.high == 0
+    else {
+      throw .groupMismatch(peer: peer.group ?? UID(high: 0, low: 0), local: cluster)
     }
     guard hello.clusterName == name else {
       throw .nameMismatch(peer: hello.clusterName, local: name)
@@ -193,6 +208,7 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
       base.now - .milliseconds(min(max(hello.requestTime, 0), base.now.totalMilliseconds))
     // The connection opens once this method has returned.
     base.execute { [self] in
+      self[address.id]?.isVerified = cluster.high != 0 && hello.identity.group == cluster
       update(self[address.id]) {
         $0.didConnect(to: hello.identity.incarnation, roundTrip: roundTrip)
       }
@@ -234,7 +250,7 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
     }
   }
 
-  var acceptedGroup: UID? { Self.protocolID }
+  var acceptedGroup: UID? { cluster }
   func isMember(_ peer: PeerIdentity) -> Bool {
     self[peer.id]?.link.withLock { $0.peerBoot } == peer.incarnation
   }

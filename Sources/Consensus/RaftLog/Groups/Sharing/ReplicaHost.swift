@@ -85,6 +85,14 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
 
   func nodeDidChange(_ leadership: Leadership) {
     let previous = state.withLock { exchange(&$0.leadership, with: leadership) }
+    // The directory group gets its ID after the node has begun to listen.
+    if previous == nil, group == .directory {
+      execute { [self] in
+        if let identity = sessions.delegate?.hello.identity {
+          state.withLock { $0.identity = identity }
+        }
+      }
+    }
     if leadership.isLeader { didChange() }
     if let previous,
       (previous.leader, previous.isLeader) != (leadership.leader, leadership.isLeader)
