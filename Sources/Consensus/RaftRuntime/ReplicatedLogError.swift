@@ -264,7 +264,7 @@ extension ReplicatedLogError {
       self.init(
         .tooLarge,
         "request too large for the disks: \(bytes) bytes (limit \(limit)); split it, or use disks "
-          + "and quotas of at least 64 times its size")
+          + "and quotas of at least 70 times its size")
       fields.isLackOfSpace = true
     case .halted(.storage(let fault)): self.init(.storage, "\(HaltReason.storage(fault))")
     case .halted(let reason): self.init(.stopped, "\(reason)")

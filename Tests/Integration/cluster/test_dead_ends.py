@@ -7,6 +7,7 @@ import random
 import shutil
 import signal
 import socket
+import time
 
 import pytest
 import redis
@@ -157,6 +158,20 @@ def test_segments_and_records_from_a_larger_quota_can_be_moved(cluster, record_b
     node.start()
     cluster.wait_until_ready()
     delete_nothing(node, 24 * MIB)
+    wait_for_space(node)
+
+
+@pytest.mark.parametrize("pause", [0, 0.003, 0.02])
+def test_records_can_be_deleted_while_they_move_under_a_lowered_quota(cluster, pause):
+    node = cluster.start("--log-max", 1024 * MIB, size=1)[1]
+    ids = [node.call("XADD", "old", "*", "v", os.urandom(3_900_000)) for _ in range(20)]
+    node.stop()
+    cluster.arguments = ("--log-max", 32 * MIB)
+    node.start()
+    cluster.wait_until_ready()
+    for record in ids[1:-1]:
+        assert node.call("XDEL", "old", record) == 1
+        time.sleep(pause)
     wait_for_space(node)
 
 

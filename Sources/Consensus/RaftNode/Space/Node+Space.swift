@@ -18,8 +18,10 @@ struct SpaceState {
   var headroomBytes = 0
   /// Whether the writes that are being retried failed on the disk, or at a limit that will not move.
   var hasWriteFailed = false
-  /// See `SpaceBudget.overdraftBytesMax`. It is set once the log has been replayed, and only falls.
-  fileprivate var overdraftBytes: Int?
+  /// See `SpaceBudget.overdraftBytesMax`. It falls as the log shrinks.
+  fileprivate var overdraftBytes = 0
+  /// The overdraft after the replay, to which a node can return until it has enough space.
+  fileprivate var overdraftLimit: Int?
   /// The last `NodeEvent.releaseSpace`: the entry that a snapshot must cover, and when it expires.
   fileprivate var release: (index: LogIndex, end: Duration) = (0, .zero)
   fileprivate var checkedAppendedBytes = 0
@@ -149,13 +151,20 @@ extension Node {
       applied > snapshotIndex ?? 0 && applied >= min(core.commitIndex, recoveredLastIndex)
     (usage.hasSnapshotFailed, usage.wasFull) = (schedule.hasFailed, budget.report.isFull)
     usage.hasCleaner = retention.liveData != nil
-    if space.overdraftBytes == nil, retention.isReported, applied >= recoveredLastIndex {
-      space.overdraftBytes = SpaceBudget(usage).needsOverdraft ? .max : 0
-    }
-    usage.overdraftBytes = space.overdraftBytes ?? 0
+    usage.overdraftBytes = space.overdraftBytes
     space.budget = SpaceBudget(usage)
-    if usage.overdraftBytes > budget.overdraftBytesMax {
-      space.overdraftBytes = budget.overdraftBytesMax
+    if space.overdraftLimit == nil, retention.isReported, applied >= recoveredLastIndex {
+      space.overdraftLimit = budget.needsOverdraft ? budget.overdraftBytesMax : 0
+    }
+    if let limit = space.overdraftLimit, limit > 0 {
+      // Records that are deleted while they move can use up what remains of the overdraft.
+      if budget.needsOverdraft || diskFull != nil {
+        usage.overdraftBytes = limit
+        space.budget = SpaceBudget(usage)
+      }
+      space.overdraftBytes = min(
+        usage.overdraftBytes, diskFull == nil ? budget.overdraftBytesMax : .max)
+      if space.overdraftBytes == 0, !budget.isShort { space.overdraftLimit = 0 }
     }
     space.neededLogBytes = usage.segments.reduce(0) { $0 + $1.bytes }
     return usage
@@ -223,7 +232,7 @@ extension Node {
       min($0, SpaceBudget.unlimited) - (isBlocked ? usage.snapshotBytes - step : reserved)
     }
     state.engine.diskBytesMax = min(
-      disk ?? .max, (usage.quota ?? .max) + (space.overdraftBytes ?? 0))
+      disk ?? .max, (usage.quota ?? .max) + space.overdraftBytes)
     // Only a segment that has ended can be deleted.
     let active = usage.segments[usage.segments.count - 2]
     let isIdle = snapshotIndex == engine.lastIndex && active.state == .released
