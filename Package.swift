@@ -212,7 +212,7 @@ let package = Package(
       inMemoryLogging, logging, nio("NIOCore"), nio("NIOEmbedded"), nio("NIOPosix"), lifecycle),
     tests(
       "RaftLogTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
-      "RaftClusterTools", "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO",
+      "RaftClusterTools", "RaftLog", "RaftLogTesting", "RaftNode", "RaftRuntime", "SimulatedIO",
       "SimulatedStorage", "TestSupport",
       metrics, inMemoryTracing, logging, nio("NIOCore"), nio("NIOPosix"), lifecycle, tracing,
       exclude: ["Golden"]),

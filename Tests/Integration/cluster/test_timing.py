@@ -1,5 +1,6 @@
 """The default timeouts adapt to slow networks and disks, and options can set them."""
 
+import signal
 import time
 from pathlib import Path
 
@@ -118,16 +119,18 @@ def test_leader_with_the_only_slow_disk_yields_to_a_faster_peer(network, sync):
     workload.stop_and_verify()
 
 
-def test_election_timeout_option_delays_failover(cluster):
+def test_election_timeout_option_delays_failover_from_a_silent_leader(cluster):
     wait_for_service(cluster.start("--election-timeout", "1s", "--heartbeat-interval", "20ms"))
     assert all(node.metric(TIMEOUT_METRIC) >= 1 for node in cluster)
     leader = cluster.leader()
     # A quorum hears from the leader after this time, and then waits for a whole timeout.
     start = time.monotonic()
     leader.call("SET", "key", 1)
-    leader.kill()
-    cluster.leader()
+    leader.process.send_signal(signal.SIGSTOP)
+    others = [node for node in cluster if node is not leader]
+    cluster.wait_until(lambda: any(n.status().get("role") == "leader" for n in others), "a leader")
     assert time.monotonic() - start >= 1
+    leader.kill()
 
 
 def test_heartbeat_interval_option_limits_idle_traffic(network):

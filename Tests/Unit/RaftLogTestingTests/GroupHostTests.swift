@@ -202,7 +202,10 @@ import Testing
 
   @Test func hostOfAnotherClusterIsNeitherLinkedNorRemoved() async throws {
     let other = try Hosts(hosts: 3, seed: 99) { GroupHost($0) { ReplicatedLog(configuration: $0) } }
-    try await other.run { _ = try await other[3].create("b", members: [3]).append([1]) }
+    try await other.run {
+      try await other[3].create("b", members: [3]).append([1])
+      try await other.sleep(for: .seconds(5))
+    }
     other.kill(3)
     try await withHosts(members: [1]) { hosts in
       hosts.kill(3)

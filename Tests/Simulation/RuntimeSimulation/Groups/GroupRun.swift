@@ -316,6 +316,8 @@ where Machine.Command == [Int], Machine.Output == Int {
     members.append(new)
     retry("replacement of host \(old)") { [self] host in
       do throws(GroupError) {
+        // A sole host cannot replace itself, so it lets the new one in.
+        if plan.nodes == 1 { try await host.addHost(new, at: hosts.address(of: new)) }
         try await host.replaceHost(old, with: new, at: hosts.address(of: new))
       } catch {
         guard error.message.hasPrefix("no host can take") else { throw error }
