@@ -373,11 +373,17 @@ package final class NodeHandle: Sendable {
   }
 
   package func verifyReplicas() async throws(ReplicatedLogError) -> ReplicaComparison {
-    let shared = try await waitingForLeader(isForwarded: true) { reply in
-      if !host.execute({ [loop] in loop.compareReplicas(reply) }) { reply.fail(.stopped) }
+    while true {
+      let shared = try await waitingForLeader(isForwarded: true) { reply in
+        if !host.execute({ [loop] in loop.compareReplicas(reply) }) { reply.fail(.stopped) }
+      }
+      guard let result = await shared.resultUnlessCancelled() else { throw .cancelled }
+      // Like a deletion, the comparison's entry waits for the space that is being reclaimed.
+      guard case .failure(let error) = result, error.code == .overloaded, error.isLackOfSpace else {
+        return try result.get()
+      }
+      try await waitForRetry()
     }
-    guard let result = await shared.resultUnlessCancelled() else { throw .cancelled }
-    return try result.get()
   }
 
   /// Runs an administrative request on the event loop, without forwarding it to the leader.

@@ -139,6 +139,21 @@ def test_concurrent_stored_replies_are_rejected_only_at_their_limit(network, val
     wait_for_space(node)
 
 
+def test_requests_with_many_tiny_arguments_stay_within_the_margin(network):
+    network.create(1, volume_bytes=32 * MIB)
+    node = network.start(size=1)[1]
+    node.call("XGROUP", "CREATE", "q", "g", 0, "MKSTREAM")
+    ids = itertools.count(1)
+    fill(node, lambda: [("XADD", "q", next(ids), "v", os.urandom(200)) for _ in range(1000)])
+    claim = ("XCLAIM", "q", "g", "w", 0, *range(1, 60_000), "FORCE", "JUSTID")
+    assert fill(node, lambda: [claim]) == 0
+    node.call("XTRIM", "q", "MINID", 15_000)
+    wait_for_space(node)
+    fill(node, lambda: [("MSET", *itertools.islice(ids, 60_000)) for _ in range(3)])
+    node.call("RAFT", "SNAPSHOT")
+    assert live_bytes(node) < node.status()["space_threshold"] + 4 * MIB
+
+
 def test_deleting_the_incompressible_records_frees_their_space(cluster):
     node = cluster.start("--log-max", 18 * MIB, size=1)[1]
     text = ("XADD", "text", "*", "v", bytes(500_000))

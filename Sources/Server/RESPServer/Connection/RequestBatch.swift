@@ -68,8 +68,12 @@ struct RequestBatch {
     }
   }
 
-  /// The most that the batch adds to a snapshot, apart from its arguments.
-  var stateBytes: Int { deliveryBytes + storedReplyBytes }
+  /// Returns the most that the batch adds to a snapshot, apart from the text of its arguments. No key,
+  /// stream or pending record has more than 32 bytes of metadata for each argument that creates it.
+  func stateBytes(for use: SpaceUse) -> Int {
+    let createsNothing = use == .deletion || use == .reset || use == .claim
+    return deliveryBytes + storedReplyBytes + (createsNothing ? 0 : 32 * argumentCount)
+  }
 
   /// Returns the longest run of the first `count` requests whose writes use the disk in the same way.
   /// It ends once its deliveries can be large. This parses the commands.

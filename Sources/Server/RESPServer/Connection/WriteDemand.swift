@@ -33,7 +33,7 @@ struct WriteDemand {
   private var addsMetadata = false
   /// The number of groups to which the commands can add a consumer.
   private var groupCount = 0
-  /// The size of the names of the consumers that reads can add.
+  /// The size of the names of the consumers that reads can add, and of the records that claims can.
   private var consumerBytes = 0
   private(set) var clears = false
   private var writeCount = 0
@@ -83,6 +83,7 @@ struct WriteDemand {
     case .claim(let claim):
       groupCount += 1
       growth = max(growth, claim.isForced ? .pendingRecords : .consumers)
+      if claim.isForced { consumerBytes += 32 * claim.ids.count }
       lookupCount += max(1, claim.ids.count)
     case .deleteRecords(_, let ids): lookupCount += ids.count
     case .setRetention: (lookupCount, addsMetadata) = (lookupCount + 1, true)

@@ -164,7 +164,9 @@ final class ClientOperation: @unchecked Sendable {
       }
       let entry = admitted.encodeEntry()
       work = .write(entry, count: count)
-      (options.stateBytes, options.isSpaceShort) = (admitted.stateBytes, isClassified)
+      (options.stateBytes, options.isSpaceShort) = (
+        admitted.stateBytes(for: options.spaceUse), isClassified
+      )
       if entry.count > service.batchBytesMax,
         admitted.requests.contains(where: { admitted.demand(of: $0).hasRecords })
       {
