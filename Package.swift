@@ -184,7 +184,7 @@ let package = Package(
       "RaftTransport", "RuntimeSimulation", "SimulatedIO", arguments, nio("NIOCore"), system),
 
     .target(
-      name: "TestSupport", dependencies: ["LogBuffers", "LogIO"], path: "Tests/Unit/TestSupport",
+      name: "TestSupport", dependencies: ["LogBuffers"], path: "Tests/Unit/TestSupport",
       swiftSettings: testSettings),
     tests("LogBuffersTests", "CLogCRC32C", "LogBuffers", "TestSupport"),
     tests("LogFormatTests", "LogBuffers", "LogFormat", "TestSupport"),

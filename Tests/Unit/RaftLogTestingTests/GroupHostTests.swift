@@ -243,6 +243,52 @@ import Testing
     }
   }
 
+  @Test func staleMemberVotesForAReplicaThatHasLeftAndReturned() async throws {
+    try await withHosts(5) { hosts in
+      hosts.kill(3)
+      try await hosts[1].move("a", from: 2, to: 4)
+      try await hosts.sleep(for: .seconds(5))
+      try await hosts[1].move("a", from: 4, to: 2)
+      hosts.kill(1)
+      try await hosts.sleep(for: .seconds(30))
+      try hosts.restart(3)
+      try await hosts[2].group("a")!.append([2])
+      #expect(try await entryCount(hosts[3]) == 2)
+    }
+  }
+
+  @Test func listIsCopiedFromHostsThatTheConfigurationOmits() async throws {
+    try await withHosts(configure: { if $0.id == 1 { $0.hosts = $0.hosts.filter { $0.key < 4 } } })
+    { hosts in
+      for new in NodeID(4)...5 {
+        try hosts.join(new)
+        try await hosts[1].replaceHost(new - 2, with: new, at: hosts.address(of: new))
+        hosts.kill(new - 2)
+      }
+      hosts.kill(1)
+      hosts[disksOf: 1]["host1/directory"] = nil
+      try hosts.restart(1)
+      try await hosts.sleep(for: .seconds(20))
+      try await hosts[1].create("b", members: [1])
+    }
+  }
+
+  @Test(arguments: [false, true]) func anotherHostCanStopOnceThisOneIsReady(losesLogs: Bool)
+    async throws
+  {
+    try await withHosts { hosts in
+      if !losesLogs { hosts.kill(3) }
+      for i in 0..<30 { try await hosts[1].create("g\(i)", members: [1, 2, 3]).append([1]) }
+      hosts.kill(3)
+      hosts[disksOf: 3] = hosts[disksOf: 3].filter { !$0.key.contains("@") }
+      try hosts.restart(3)
+      while !hosts[3].readiness().isReady { try await hosts.sleep(for: .milliseconds(1)) }
+      hosts.kill(2)
+      try await hosts.sleep(for: .seconds(5))
+      for i in 0..<30 { try await hosts[1].group("g\(i)")!.append([2]) }
+    }
+  }
+
   @Test func missingDirectoryNeverBecomesAnEmptyGroup() async throws {
     try await withHosts(members: [1]) { hosts in
       let path = try await hosts[1].group("a")!.configuration.directory
@@ -287,6 +333,7 @@ import Testing
       let first = try await hosts[1].group("a")!.configuration
       try await hosts[1].delete("a")
       let second = try await hosts[1].create("a", members: [1]).configuration.directory
+      try await hosts[1].create("n", members: [1]).append([1])
       hosts.kill(1)
       // The list is rolled back, and the second group is also put in the place of the first.
       hosts[disksOf: 1]["host1/directory"] = old
@@ -295,6 +342,7 @@ import Testing
       for name in ["b", "c"] {
         try hosts.restart(1)
         #expect(await code { try await hosts[1].group("a") } == .replicaFailed)
+        #expect(await code { try await hosts[1].create("n", members: [1]) } == .replicaFailed)
         try await hosts[1].create(name, members: [1]).append([1])
       }
       #expect(paths.allSatisfy { hosts.platform(of: 1).disks[$0] != nil })

@@ -267,7 +267,7 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
       guard old != configuration.id, old != new, known.contains(old) else {
         throw GroupError(
           .invalidRequest,
-          "cannot replace host \(old); name one of \(known) other than this host and the new one")
+          "cannot replace host \(old); name an existing host other than this one")
       }
     }
     try await addHost(new, at: address)
@@ -302,6 +302,11 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
         indices[id] = try await node.backUp(to: archive(id), retention: retention).lastIndex
       } catch {
         failures[id.name] = error
+      }
+    }
+    try await request { runtime in
+      for name in runtime.supervisors.map(\.group.name) {
+        failures[name] = failures[name] ?? runtime.foreignReplica(named: name)
       }
     }
     guard let name = failures.keys.min() else { return indices }

@@ -18,6 +18,8 @@ package struct AddressBook {
   private struct InboundPeer {
     var address: PeerAddress
     var incarnation: UID
+    /// Whether its log was newer than this node's.
+    var isAhead: Bool
     var isConnected = true
   }
 
@@ -70,9 +72,11 @@ package struct AddressBook {
   }
 
   /// Records the address that a node of this cluster advertised in an inbound handshake.
-  package mutating func recordHandshake(from peer: PeerIdentity, at address: String) {
+  package mutating func recordHandshake(
+    from peer: PeerIdentity, at address: String, isAhead: Bool = false
+  ) {
     guard let advertised = PeerAddress("\(peer.id)=\(address)") else { return }
-    let inbound = InboundPeer(address: advertised, incarnation: peer.incarnation)
+    let inbound = InboundPeer(address: advertised, incarnation: peer.incarnation, isAhead: isAhead)
     // Update a known peer in place. `expectedIncarnation` prefers the last peer in the list, so
     // moving the peer to the end would let two nodes that claim the same ID displace each other,
     // and force a reconnect, with every handshake.
@@ -140,12 +144,13 @@ package struct AddressBook {
   ///
   /// The leader is an exception. If there are inbound connections with the leader's ID, but none
   /// has the configured incarnation, this node assumes that its configuration is stale and returns
-  /// the newest connected incarnation.
+  /// the newest connected incarnation. Without a leader, that applies to a peer with a newer log, which
+  /// may need this node's vote.
   private func expectedIncarnation(of peer: NodeID) -> UID? {
-    let connected = inboundPeers.filter { $0.address.id == peer && $0.isConnected }.map(
-      \.incarnation)
-    guard let member = members[peer]?.incarnation else { return connected.last }
-    return peer == leader && !connected.contains(member) ? connected.last ?? member : member
+    let connected = inboundPeers.filter { $0.address.id == peer && $0.isConnected }
+    guard let member = members[peer]?.incarnation else { return connected.last?.incarnation }
+    if connected.contains(where: { $0.incarnation == member }) { return member }
+    return connected.last { peer == leader || leader == nil && $0.isAhead }?.incarnation ?? member
   }
 
   private func candidateAddresses(of peer: NodeID, _ incarnation: UID?) -> [PeerAddress] {

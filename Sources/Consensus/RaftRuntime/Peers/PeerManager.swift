@@ -264,7 +264,8 @@ extension PeerManager: PeerDelegate {
   func validateHandshake(inbound hello: Hello) throws(HandshakeError) {
     try admit(hello)
     if identity.isBootstrapped, hello.identity.isBootstrapped {
-      addresses.recordHandshake(from: hello.identity, at: hello.address)
+      let isAhead = member.map { hello.lastEntry > $0.node.lastPosition } ?? false
+      addresses.recordHandshake(from: hello.identity, at: hello.address, isAhead: isAhead)
       updateConnections()
     }
   }

@@ -108,6 +108,9 @@ extension HostRuntime {
     var generation = try readDirectory { $0.records[name] }.flatMap {
       $0.isDeleted ? nil : $0.generation
     }
+    if generation == nil, source == nil, let error = foreignReplica(named: name) {
+      throw GroupError(.replicaFailed, "\(error)", failures: [name: error])
+    }
     if generation == nil || source != nil {
       guard !members.contains(configuration.id) || budget.withLock({ $0.hasRoomForGroup }) else {
         throw GroupError(

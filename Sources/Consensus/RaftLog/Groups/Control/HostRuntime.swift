@@ -21,6 +21,8 @@ final class HostRuntime: Sendable {
     /// Whether the log of the directory group was missing.
     var isRejoining = false
     var isRemoved = false
+    /// Describes the replicas that have yet to become voters after the start.
+    var unjoined: String? = "the replicas have yet to be checked"
     var changes: [NodeID: Gate] = [:]
     var problem: Readiness?
     var isClosed = false
@@ -119,6 +121,7 @@ final class HostRuntime: Sendable {
       stop((error as? StorageError).map { LogError($0) } ?? error)
     }
     await withDiscardingTaskGroup { tasks in
+      tasks.addTask { try? await self.waitForVoters() }
       for await supervisor in unstarted.stream { tasks.addTask { await supervisor.run() } }
       stop()
       tasks.cancelAll()
@@ -203,6 +206,42 @@ final class HostRuntime: Sendable {
     }
     didVisit(group)
     directoryDidChange(group.name)
+  }
+
+  /// Keeps the host from being ready until its replicas vote, after which another host can stop. It
+  /// gives up on those that have failed, and on groups whose leaders add none for a long time.
+  private func waitForVoters() async throws {
+    try await wait(isLimited: false) { state.withLock { $0.hasEverCaughtUp } ? nil : "" }
+    var (pending, lastProgress) = (directory.withLock { $0.groups.map(\.identity) }, loop.now)
+    while loop.now - lastProgress < electionTimeout * 20 {
+      let previous = exchange(&pending, with: [])
+      for group in previous {
+        let (record, supervisor) = (view(of: group)?.record, supervisor(of: group.generation))
+        guard let record, !record.isDeleted, record.hosts.contains(configuration.id),
+          supervisor?.failure == nil, supervisor?.isDisabled != true
+        else { continue }
+        if let node = supervisor?.openNode, let status = try? await node.status() {
+          if status.configuration.configuration.isVoter(status.id),
+            status.configuration.index <= status.commit,
+            status.configuration.configuration[status.id]?.incarnation
+              == supervisor?.replica?.state.withLock({ $0.identity?.incarnation })
+          {
+            continue
+          }
+          if status.leader != nil, await [.joining, .catchingUp].contains(node.readiness().reason) {
+            lastProgress = loop.now
+          }
+        }
+        pending.append(group)
+      }
+      guard let first = pending.first else { break }
+      if pending.count < previous.count { lastProgress = loop.now }
+      state.withLock {
+        $0.unjoined = "\(pending.count) replicas do not vote yet, such as \(first.name)"
+      }
+      try await pause(for: electionTimeout / 15 + .microseconds(200) * pending.count)
+    }
+    state.withLock { $0.unjoined = nil }
   }
 
   func didVisit(_ group: GroupIdentity) { state.withLock { _ = $0.unvisited?.remove(group) } }
@@ -310,6 +349,16 @@ final class HostRuntime: Sendable {
   /// Whether a stored group is known not to be one of this cluster.
   func isForeign(_ group: GroupIdentity) -> Bool {
     directory.withLock { $0.isForeign(group) } || view(of: group)?.isIssued == false
+  }
+
+  /// Returns the error of a stored group with this name that the directory does not know.
+  func foreignReplica(named name: String) -> LogError? {
+    supervisors(named: name).first { isForeign($0.group) }.map {
+      LogError(
+        .foreign,
+        "the hosts have no record of \(disk.path(of: $0.group)); move it away, restart the host, and "
+          + "recover and import the group if it is needed")
+    }
   }
 
   /// Why this host may be an old copy of itself: the directory group works, but has not updated it.
@@ -454,6 +503,9 @@ final class HostRuntime: Sendable {
         ? Readiness(.joining, "this host is not a member; call addHost on another host") : .starting
     }
     if let doubt { return Readiness(.catchingUp, doubt) }
+    if let unjoined = state.withLock({ $0.hasEverCaughtUp ? $0.unjoined : nil }) {
+      return Readiness(.joining, unjoined)
+    }
     guard hosts.count > 1, network.loads.isEmpty else { return .ready }
     return Readiness(.noQuorum, "no other host is reachable; check the network in both directions")
   }

@@ -140,12 +140,12 @@ final class ReplicaSupervisor: @unchecked Sendable {
     }
     if isDisabled { await stopNode() }
     guard !isDisabled, release != .requested else { return nil }
-    if runtime.isForeign(group) {
+    // An unknown replica must not give way to an empty group of the same name either.
+    if let error = runtime.foreignReplica(named: group.name),
+      runtime.isForeign(group) || runtime.view(of: group)?.record.map({ $0.groupID == nil }) == true
+    {
       await stopNode()
-      let message =
-        "the hosts have no record of \(runtime.disk.path(of: group)); move it away, and recover and "
-        + "import it if it is needed"
-      didFail(LogError(.foreign, message))
+      didFail(error)
       return nil
     }
     if node == nil {
@@ -200,6 +200,10 @@ final class ReplicaSupervisor: @unchecked Sendable {
   // MARK: Starting and stopping
 
   private func start() async throws {
+    // One group that hangs must not keep the host from becoming ready.
+    runtime.loop.execute(after: runtime.configuration.stallTimeout) { [weak runtime, group] in
+      runtime?.didVisit(group)
+    }
     let record = runtime.view(of: group)?.record
     // Even an outdated record has the right origin, if it has one.
     let known = runtime.directory.withLock { $0.record(of: group) }

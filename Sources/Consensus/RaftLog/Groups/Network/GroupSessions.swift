@@ -142,7 +142,15 @@ final class GroupSessions: @unchecked Sendable {
         "peer connection closed", metadata: ["peer": "\(session.host)", "reason": "\(refusal)"])
     }
     session.number = nil
-    if session.peer == 0 { session.addresses.append(session.addresses.removeFirst()) }
+    if session.peer == 0 {
+      // A host that joins may list only hosts that have been replaced.
+      let isJoining = replica.group == .directory && delegate?.acceptedGroup == nil
+      for host in network.loads.keys.sorted() where isJoining {
+        let address = PeerAddress(id: 0, host: Self.address(of: host).host, port: 1)
+        if !session.addresses.contains(address) { session.addresses.append(address) }
+      }
+      session.addresses.append(session.addresses.removeFirst())
+    }
     // A replica that starts invites its peers.
     if session.peer == 0 || !isAsleep && network.isUp(session.host) { scheduleRetry(session) }
     guard exchange(&session.isOpen, with: false) else { return }
