@@ -146,7 +146,8 @@ def test_requests_with_many_tiny_arguments_stay_within_the_margin(network):
     ids = itertools.count(1)
     fill(node, lambda: [("XADD", "q", next(ids), "v", os.urandom(200)) for _ in range(1000)])
     claim = ("XCLAIM", "q", "g", "w", 0, *range(1, 60_000), "FORCE", "JUSTID")
-    assert fill(node, lambda: [claim]) == 0
+    with pytest.raises(redis.ResponseError, match="MISCONF"):
+        node.call(*claim)
     node.call("XTRIM", "q", "MINID", 15_000)
     wait_for_space(node)
     fill(node, lambda: [("MSET", *itertools.islice(ids, 60_000)) for _ in range(3)])
