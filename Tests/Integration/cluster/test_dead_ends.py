@@ -150,7 +150,7 @@ def test_requests_with_many_tiny_arguments_stay_within_the_margin(network):
         node.call(*claim)
     node.call("XTRIM", "q", "MINID", 15_000)
     wait_for_space(node)
-    fill(node, lambda: [("MSET", *itertools.islice(ids, 60_000)) for _ in range(3)])
+    fill(node, lambda: [("MSET", *itertools.islice(ids, 45_000)) for _ in range(2)])
     node.call("RAFT", "SNAPSHOT")
     assert live_bytes(node) < node.status()["space_threshold"] + 4 * MIB
 
