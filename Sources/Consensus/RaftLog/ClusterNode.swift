@@ -35,7 +35,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   private let executor: BlockingExecutor?
   private let tracer: (any Tracer)?
   private let lifecycle = Mutex(Lifecycle())
-  private let runtime = AtomicLazyReference<NodeHandle>()
+  private let runtime = RuntimeReference()
   /// Completed when the runtime exists, or when it is certain that it never will.
   private let preparation = Promise<Void, Never>()
   private let termination = Promise<Void, any Error>()
@@ -140,7 +140,7 @@ public class ClusterNode: Service, @unchecked Sendable {
         termination.complete(error.map { .failure($0) } ?? .success(()))
         leadershipPublisher.finish()
       }
-      _ = runtime.storeIfNil(prepared)
+      runtime.storeIfNil(prepared)
       preparation.complete(.success(()))
       return host
     } catch {
@@ -298,5 +298,20 @@ public class ClusterNode: Service, @unchecked Sendable {
     return try await request("append") { (runtime) throws(ReplicatedLogError) in
       try await runtime.append(payloads, options: options)
     }
+  }
+}
+
+/// Like `AtomicLazyReference`, whose `load` is not specialized and looks up metadata in each request.
+private final class RuntimeReference: @unchecked Sendable {
+  private let isClaimed = Atomic(false)
+  private let isSet = Atomic(false)
+  private var value: NodeHandle?
+
+  func load() -> NodeHandle? { isSet.load(ordering: .acquiring) ? value : nil }
+
+  func storeIfNil(_ new: NodeHandle) {
+    guard !isClaimed.exchange(true, ordering: .relaxed) else { return }
+    value = new
+    isSet.store(true, ordering: .releasing)
   }
 }
