@@ -65,12 +65,14 @@ public struct Restore: Sendable {
   package func run(dataDirectory path: String, progress: @escaping (Double) -> Void) throws -> UID {
     _ = try findBase(in: catalog)
     let target = try StagedDirectory(path: path)
-    return try run(seed: .random(in: 0 ... .max), progress: progress) { try target.publish($0) }
+    return try run(seed: .random(in: 0 ... .max), usesThreads: true, progress: progress) {
+      try target.publish($0)
+    }
   }
 
   /// Restores into the empty directory that `attempt` supplies, again after each damaged object.
   package func run(
-    seed: UInt64, progress: @escaping (Double) -> Void = { _ in },
+    seed: UInt64, usesThreads: Bool = false, progress: @escaping (Double) -> Void = { _ in },
     attempt: ((any StorageDirectory) throws -> UID) throws -> UID
   ) throws -> UID {
     var catalog = catalog
@@ -78,7 +80,8 @@ public struct Restore: Sendable {
     while true {
       do {
         return try attempt {
-          try write(from: base, catalog, in: $0, seed: seed, progress: progress)
+          try write(
+            from: base, catalog, in: $0, seed: seed, usesThreads: usesThreads, progress: progress)
         }
       } catch {
         guard let error = error as? ArchiveError, let object = error.object else { throw error }
@@ -105,7 +108,7 @@ public struct Restore: Sendable {
 
   private func write(
     from base: ArchiveObject, _ catalog: ArchiveCatalog, in directory: any StorageDirectory,
-    seed: UInt64, progress: (Double) -> Void
+    seed: UInt64, usesThreads: Bool, progress: (Double) -> Void
   ) throws -> UID {
     let snapshot = base.kind == .snapshot ? try archive.snapshot(base) : nil
     let name = try clusterName.map(ClusterName.init(validating:))
@@ -125,11 +128,23 @@ public struct Restore: Sendable {
 
     let logShare = entryBytes / max(entryBytes + Double(base.size), 1)
     if !range.isEmpty {
+      // Reading, compressing and writing take about equally long.
+      var encoder = log.encoder
+      let writing = PipelineStage<Batch>(usesThread: usesThreads) { try log.append($0) }
+      defer { writing.wait() }
+      let encoding = PipelineStage<[Entry]>(usesThread: usesThreads) {
+        for batch in try encoder.encode($0) { try writing.send(batch, bytes: batch.bytes.count) }
+      }
+      defer { encoding.wait() }
       try archive.read(ClosedRange(range), in: catalog) { entries in
-        try log.append(entries)
+        let bytes = entries.reduce(0) { $0 + $1.payload.count + MemoryLayout<Entry>.stride }
+        try encoding.send(entries, bytes: bytes)
         progress(logShare * Double(entries[0].index - range.lowerBound) / Double(range.count))
         return true
       }
+      try encoding.finish()
+      try writing.finish()
+      log.encoder = encoder
     }
     try log.close(appending: finalCommand)
 

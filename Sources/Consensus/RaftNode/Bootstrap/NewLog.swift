@@ -10,9 +10,45 @@ import Raft
 /// Quorum recovery and restore use it. Entries keep their indices, terms, times and payloads,
 /// because state machines refer to them. The caller must discard the directory if writing fails.
 package struct NewLog: ~Copyable {
+  /// Forms batches that are dense, and small enough for a cleaner on a small disk.
+  ///
+  /// The entries must not grow. Those with equal times may have been compressed together, so they
+  /// stay together, and no sample decides whether to compress them.
+  package struct Encoder {
+    private static let batchBytesMin = 256 << 10
+
+    fileprivate let group: UID, batchBytesMax: Int
+    /// The last time in the copied log.
+    fileprivate var time: LogTime
+    fileprivate var batch: (entries: [Entry], bytes: Int) = ([], 0)
+
+    /// Adds entries, and returns the batches that they complete.
+    package mutating func encode(_ entries: [Entry]) throws -> [Batch] {
+      var batches: [Batch] = []
+      for entry in entries {
+        let bytesMax = Self.batchBytesMin + (entry.time == time ? batchBytesMax : 0)
+        if let first = batch.entries.first,
+          batch.bytes + entry.payload.count > bytesMax || entry.time < time
+            || !BatchBuilder.spans(first, entry)
+        {
+          batches += try finish()
+        }
+        batch.entries.append(entry)
+        batch.bytes += entry.payload.count + Layout.tableRow
+        time = entry.time
+      }
+      return batches
+    }
+
+    fileprivate mutating func finish() throws -> [Batch] {
+      let entries = exchange(&batch, with: ([], 0)).entries
+      return entries.isEmpty
+        ? [] : [try Batch(encoding: entries, group: group, compression: .thorough)]
+    }
+  }
+
   /// The number of bytes that are queued before a sync.
   private static let pendingBytesMax = 768 << 10
-  private static let batchBytesMin = 256 << 10
 
   private let directory: any StorageDirectory
   private let boundary: LogPosition
@@ -22,9 +58,8 @@ package struct NewLog: ~Copyable {
   private var engine: LogEngine
   private var driver: SynchronousDriver
   private var pendingBytes = 0
-  private var batch: (entries: [Entry], bytes: Int) = ([], 0)
-  /// The last time in the copied log.
-  private var time: LogTime
+  /// A caller may encode on another thread with a copy, and must then store it before `close`.
+  package var encoder: Encoder
 
   package var group: UID { engine.group }
 
@@ -72,7 +107,7 @@ package struct NewLog: ~Copyable {
     if node == nil, time != nil { _ = try engine.recordSnapshot() }
     self.directory = directory
     self.boundary = boundary
-    self.time = time ?? .epoch
+    encoder = Encoder(group: group, batchBytesMax: options.batchBytesMax, time: time ?? .epoch)
     self.random = random
     self.engine = engine
     self.driver = driver
@@ -84,30 +119,12 @@ package struct NewLog: ~Copyable {
     for warning in engine.drainWarnings() { reporter.report(warning: warning) }
   }
 
-  /// Appends entries, in batches that are dense, and small enough for a cleaner on a small disk.
-  ///
-  /// The entries must not grow. Those with equal times may have been compressed together, so they
-  /// stay together, and no sample decides whether to compress them.
   package mutating func append(_ entries: [Entry]) throws {
-    for entry in entries {
-      let bytesMax = Self.batchBytesMin + (entry.time == time ? engine.options.batchBytesMax : 0)
-      if let first = batch.entries.first,
-        batch.bytes + entry.payload.count > bytesMax || entry.time < time
-          || !BatchBuilder.spans(first, entry)
-      {
-        try appendBatch()
-      }
-      batch.entries.append(entry)
-      batch.bytes += entry.payload.count + Layout.tableRow
-      time = entry.time
-    }
+    for batch in try encoder.encode(entries) { try append(batch) }
   }
 
-  private mutating func appendBatch() throws {
-    let entries = exchange(&self.batch, with: ([], 0)).entries
-    guard !entries.isEmpty else { return }
-    let batch = try Batch(encoding: entries, group: group, compression: .thorough)
-    let ticket = try engine.append(batch, from: entries[0].index)
+  package mutating func append(_ batch: Batch) throws {
+    let ticket = try engine.append(batch, from: batch.header.firstIndex)
     pendingBytes += batch.bytes.count + Layout.page
     guard pendingBytes >= Self.pendingBytesMax else { return }
     pendingBytes = 0
@@ -119,9 +136,9 @@ package struct NewLog: ~Copyable {
   /// Syncs and closes the log. For a cluster, it first appends the new configuration and
   /// `command`. As the only voter, the node will commit them and with them all earlier entries.
   package mutating func close(appending command: Bytes? = nil) throws {
-    try appendBatch()
+    for batch in try encoder.finish() { try append(batch) }
     if let member {
-      let index = engine.lastIndex + 1
+      let (index, time) = (engine.lastIndex + 1, encoder.time)
       let members = try Configuration([member]).encoded
       try append([
         Entry(index: index, term: term, time: time, kind: .configuration, payload: members)
@@ -130,7 +147,7 @@ package struct NewLog: ~Copyable {
         try append([Entry(index: index + 1, term: term, time: time, payload: command)])
       }
     }
-    try appendBatch()
+    for batch in try encoder.finish() { try append(batch) }
     let ticket = try engine.close()
     try driver.run(&engine, untilDurable: ticket)
   }
