@@ -50,6 +50,7 @@ public final class POSIXDirectory: StorageDirectory {
     let file = POSIXFile(descriptor: descriptor, path: fullPath, name: name, in: self)
     try requireRegular(descriptor, .open, fullPath)
     if access == .create { passToOwner(descriptor) }
+    if access == .read { DeletedFile.announceReader(descriptor, of: name) }
     return file
   }
 
@@ -130,9 +131,11 @@ public final class POSIXDirectory: StorageDirectory {
     }
   }
 
-  /// Deletes a file.
+  /// Deletes a file. A reader can finish a deleted segment or snapshot, unless the disk fills up.
   public func remove(_ name: String) throws(StorageError) {
+    let file = DeletedFile(name, in: self)
     _ = try retrying(.remove, "\(path)/\(name)") { unsafe unlinkat(descriptor, name, 0) }
+    file?.keepWhileRead()
   }
 
   /// Deletes an empty subdirectory.
@@ -291,7 +294,10 @@ public final class POSIXDirectory: StorageDirectory {
   }
 
   /// The number of bytes available on the directory's file system, or `UInt64.max` if unknown.
-  public var freeBytes: UInt64 { unsafe raftlog_free_bytes(path) }
+  public var freeBytes: UInt64 {
+    let free = unsafe raftlog_free_bytes(path)
+    return free + min(DeletedFile.bytes(at: path), .max - free)
+  }
   /// Whether so few files can be created that `freeBytes` is 0.
   package var lacksInodes: Bool { unsafe raftlog_lacks_inodes(path) != 0 }
 }
@@ -340,12 +346,14 @@ func retrying(
   _ operation: StorageError.Operation, _ path: String, at offset: Int? = nil,
   _ call: () -> Int32
 ) throws(StorageError) -> Int32 {
+  var hasRetried = false
   while true {
     let result = call()
     if result != -1 { return result }
     let code = lastError()
     if code != .interrupted {
       var error = StorageError(operation, path: path, errno: code, offset: offset)
+      if !exchange(&hasRetried, with: true), DeletedFile.reclaim(after: error) { continue }
       if code == .noSpace, operation == .open || operation == .makeDirectory {
         let parent = FilePath(path).removingLastComponent().string
         error.isOutOfInodes = unsafe raftlog_lacks_inodes(parent.isEmpty ? "." : parent) != 0

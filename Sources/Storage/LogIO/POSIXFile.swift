@@ -57,6 +57,8 @@ final class POSIXFile: StorageFile {
       }
       return total
     }
+    // This throws if the file is short because `DeletedFile` has emptied it.
+    if writer.count < count { _ = try size() }
     return writer.finish()
   }
 
@@ -124,14 +126,16 @@ final class POSIXFile: StorageFile {
     _ bytes: Bytes, at offset: Int, through descriptor: Int32
   ) throws(StorageError) {
     try unsafe bytes.span.withUnsafeBytes { (source) throws(StorageError) in
-      var total = 0
+      var (total, hasRetried) = (0, false)
       while total < source.count {
         let result = unsafe pwrite(
           descriptor, source.baseAddress! + total, source.count - total, off_t(offset + total))
         if result < 0 {
           let code = lastError()
           if code == .interrupted { continue }
-          throw StorageError(.write, path: path, errno: code, offset: offset + total)
+          let error = StorageError(.write, path: path, errno: code, offset: offset + total)
+          if !exchange(&hasRetried, with: true), DeletedFile.reclaim(after: error) { continue }
+          throw error
         }
         // Treat a write that makes no progress as an error, because retrying could loop forever.
         if result == 0 {
@@ -195,6 +199,7 @@ final class POSIXFile: StorageFile {
   func size() throws(StorageError) -> Int {
     var status = stat()
     _ = try retrying(.stat, path) { unsafe fstat(descriptor, &status) }
+    if status.st_size == 0, status.st_nlink == 0 { throw StorageError(reclaimed: path) }
     return Int(status.st_size)
   }
 

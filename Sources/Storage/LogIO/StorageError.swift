@@ -38,7 +38,7 @@ public struct StorageError: Error, Hashable, Sendable {
   public let path: String
   /// The error that the system call returned.
   public let errno: Errno
-  /// Whether a segment was not found because the log has dropped it since it was scanned.
+  /// Whether a file was not found because the log has dropped it since it was scanned.
   package var wasDeletedByWriter = false
   /// Whether `ENOSPC` means that the file system has no inode for another file.
   public internal(set) var isOutOfInodes = false
@@ -62,6 +62,12 @@ public struct StorageError: Error, Hashable, Sendable {
       case .regular, .other: .noSuchAddressOrDevice
       }
     self.init(.open, path: "\(directory)/\(file.name)", errno: errno)
+  }
+
+  /// Creates the error for a reader of a deleted file whose space the writer has taken back.
+  package init(reclaimed path: String) {
+    self.init(.read, path: path, errno: .noSuchFileOrDirectory)
+    wasDeletedByWriter = true
   }
 
   /// The numeric value of `errno`.

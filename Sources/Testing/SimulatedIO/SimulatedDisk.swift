@@ -216,6 +216,11 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
     _ inode: Int, _ name: String, _ count: Int, _ offset: Int
   ) throws(StorageError) -> Bytes {
     readCount += 1
+    // A deleted file stays readable only while the disk has room for it.
+    if state.entries[name] != inode, size(inode) > freeBytes, !state.entries.values.contains(inode)
+    {
+      throw StorageError(reclaimed: "\(path)/\(name)")
+    }
     let end = min(offset + count, state.inodes[inode].content.count)
     guard offset < end else { return Bytes() }
     for fault in faults {

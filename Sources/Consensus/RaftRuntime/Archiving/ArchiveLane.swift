@@ -192,6 +192,8 @@ final class ArchiveLane: @unchecked Sendable {
     let (base, content) = try planned.take() ?? open(name)
     do {
       try writer.put(base, from: content)
+    } catch let error as StorageError where error.wasDeletedByWriter {
+      throw Failure.outdatedPlan
     } catch let error as FormatError {
       throw Failure.unusableSnapshot("the snapshot is corrupt: \(error)")
     }
