@@ -34,6 +34,7 @@ struct Leader: ~Copyable {
   var load = ProposalLoad()
   /// The leader's own disk space.
   var space = SpaceLedger()
+  private var spaceWaiter = SpaceWaiter()
   var reads = ReadIndexQueue()
   var transfer: LeadershipTransfer?
   /// Whether lease reads are disabled for the rest of the term. This is set when the leader sends
@@ -131,8 +132,11 @@ struct Leader: ~Copyable {
   ) {
     space.update(server.currentSpace, lastIndex: server.log.last.index)
     if let reason = rejectionReason(for: proposal, server) {
-      proposer.resolve(.rejected(reason), &server)
-      return
+      if reason == .reclaimingSpace { spaceWaiter.didLackSpace(for: proposal, at: server.now) }
+      return proposer.resolve(.rejected(reason), &server)
+    }
+    if spaceWaiter.delays(proposal, at: server.now) {
+      return proposer.resolve(.rejected(.reclaimingSpace), &server)
     }
     let last = server.log.last.index + LogIndex(proposal.count)
     proposals.append(PendingProposal(proposer: proposer, last: last, bytes: proposal.bytes))
