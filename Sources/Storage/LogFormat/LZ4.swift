@@ -1,8 +1,18 @@
 private import CLogLZ4
-import LogBuffers
+package import LogBuffers
 
 /// A bounds-checked wrapper for the block API of liblz4.
-enum LZ4 {
+package enum LZ4 {
+  /// The largest distance at which LZ4 finds a repetition.
+  package static let windowBytes = 64 << 10
+
+  /// Returns about the size that `bytes` take in a batch with `Compression.thorough`.
+  package static func size(of bytes: Bytes) -> Int {
+    var writer = ByteWriter(capacity: bytes.count)
+    return compress(bytes.span, into: &writer, limit: bytes.count, inPieces: true)
+      ? writer.count : bytes.count
+  }
+
   /// Compresses `bytes` and appends the result to `writer`.
   ///
   /// - Returns: `false`, with nothing appended, if the result would exceed `limit` bytes.

@@ -7,13 +7,15 @@ import random
 import shutil
 import signal
 import socket
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
 
 from harness.faults import overwrite
-from harness.process import TIMEOUT, raftlog
+from harness.process import TIMEOUT, raftlog, spawn
 
 pytestmark = pytest.mark.slow
 
@@ -339,3 +341,63 @@ def test_restart_admits_a_deletion_after_a_corrupt_record_has_stopped_the_cleane
     node.start()
     network.wait_until(lambda: node.try_call("DEL", "queue"), "the stream is deleted")
     wait_for_space(node)
+
+
+def test_records_that_compress_only_with_deleted_ones_do_not_grow(cluster):
+    node = cluster.start("--log-max", 32 * MIB, size=1)[1]
+    ids = itertools.count(1)
+
+    def alternating():
+        pair = [b"".join(os.urandom(1500) + bytes(500) for _ in range(15)) for _ in range(2)]
+        return [("XADD", "s", next(ids), "v", pair[i % 2]) for i in range(33)]
+
+    count = 33 * fill(node, alternating)
+    expected = node.call("XRANGE", "s", 1, 99)
+    del expected[1::3]
+    # The repetitions in the remaining records are further apart than LZ4 looks.
+    node.call("XDEL", "s", *range(2, count, 3))
+    delete_nothing(node, 8 * MIB)
+    assert node.metric("raftlog_relocated_records_total") >= count // 2
+    assert node.call("XRANGE", "s", 1, 99) == expected
+    node.call("XDEL", "s", *range(count // 2, count))
+    wait_for_space(node)
+
+
+@pytest.mark.needs("strace")
+def test_stopped_backup_does_not_keep_the_space_of_deleted_files(network):
+    network.create(1, volume_bytes=48 * MIB)
+    node = network.start(size=1)[1]
+    fill(node, lambda: [("SET", os.urandom(8), os.urandom(100_000))])
+    node.call("RAFT", "SNAPSHOT")
+    # The backup opens the snapshot, and stops when it creates the archive.
+    stop = ["strace", "-fDo/dev/null", "-emkdirat", "-einject=mkdirat:signal=STOP:when=1"]
+    backup = spawn(*stop, "raftlog", "backup", "--data", node.log, "--to", "archive")
+    network.wait_until(lambda: os.path.exists("archive"), "the start of the backup")
+    delete_nothing(node, 40 * MIB)
+    while backup.poll() is None:
+        backup.send_signal(signal.SIGCONT)
+        time.sleep(0.1)
+    assert backup.returncode == 0
+    raftlog("restore", "--from", "archive", "--data", "restored")
+
+
+def test_large_delivery_is_not_starved_by_deletions(network):
+    network.create(1, volume_bytes=48 * MIB)
+    node = network.start(size=1)[1]
+    node.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
+    fill(node, lambda: [("XADD", "s", "*", "v", os.urandom(300)) for _ in range(300)])
+    done = threading.Event()
+
+    def delete(size):
+        with contextlib.closing(redis.Redis(node.host, node.client_port, protocol=2)) as client:
+            while not done.is_set():
+                client.delete(os.urandom(size))
+
+    with ThreadPoolExecutor(7) as pool:
+        results = pool.map(delete, [3000] * 6 + [800_000])
+        try:
+            delete_nothing(node, 2 * MIB)
+            assert node.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+        finally:
+            done.set()
+        list(results)

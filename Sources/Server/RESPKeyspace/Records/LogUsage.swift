@@ -29,6 +29,9 @@ package struct LogUsage: Sendable {
   private var changedBytes = 0
   /// The extents as of a recent entry, merged so that there are at most 4,096.
   package private(set) var summary: [(firstIndex: LogIndex, bytes: Int)] = []
+  /// The garbage that had to move with the records of each extent. `summary` counts it as live until
+  /// that extent changes. Snapshots omit it, which costs another move after a restart.
+  private var gapBytes: [LogIndex: Int] = [:]
   /// The position of the extent of the latest removal, which the next one usually shares.
   private var positionHint = 0
 
@@ -59,7 +62,10 @@ package struct LogUsage: Sendable {
   mutating func summarize() {
     let count = table.count / 4096 + 1
     summary = stride(from: 0, to: table.count, by: count).map { i in
-      (table[i].firstIndex, table[i...].prefix(count).reduce(0) { $0 + $1.liveBytes })
+      let sizes = table[i...].prefix(count).lazy.map { [gapBytes] in
+        $0.liveBytes + (gapBytes[$0.firstIndex] ?? 0)
+      }
+      return (table[i].firstIndex, sizes.reduce(0, +))
     }
     changedBytes = 0
   }
@@ -74,6 +80,11 @@ package struct LogUsage: Sendable {
     table[table.count - 1].liveBytes += bytes
     addedBodyBytes += Int(location.size)
     liveBytes += bytes
+  }
+
+  mutating func addGaps(bytes: Int) {
+    gapBytes[table[table.count - 1].firstIndex, default: 0] += bytes
+    changedBytes += bytes
   }
 
   mutating func remove(_ location: RecordLocation, key: [UInt8]) {
@@ -92,6 +103,7 @@ package struct LogUsage: Sendable {
 
   private mutating func remove(_ bytes: Int, at i: Int) {
     positionHint = i
+    if !gapBytes.isEmpty { changedBytes += gapBytes.removeValue(forKey: table[i].firstIndex) ?? 0 }
     liveBytes -= bytes
     table[i].liveBytes -= bytes
     guard table[i].liveBytes == 0 else { return }

@@ -18,12 +18,17 @@ package import LogFormat
 /// position is stored as the wrapping difference from where the previous record suggests it. They
 /// therefore compress about as well as before, which they would not with their generated IDs.
 ///
+/// Records may compress well only together with the deleted ones between them, and are then copied
+/// *verbatim*. Bit 31 of n is set, and the positions are followed by the copied bytes with their
+/// length. Each body is replaced by its length and its u32 distance from the end of the previous one.
+///
 /// A record is moved only if it is still stored at that position.
 package struct Relocation: Sendable {
   fileprivate typealias Item = (stream: Int, record: StreamRecord)
 
   fileprivate static let magic = Bytes("\nKR:")
   fileprivate static let version: UInt8 = 3
+  fileprivate static let verbatimFlag: UInt32 = 1 << 31
 
   fileprivate let keys: [[UInt8]]
   fileprivate var items: ArraySlice<Item>
@@ -65,10 +70,35 @@ package struct Relocation: Sendable {
   /// Returns the payload of the entry, given the body of each of `records`.
   package func encoded(bodies: [Bytes]) -> Bytes {
     precondition(bodies.count == items.count, "each record needs a body")
-    var writer = ByteWriter(capacity: bodies.reduce(64) { $0 + $1.count + 48 })
+    var writer = header(flags: 0, bodyBytes: bodies.reduce(0) { $0 + $1.count })
+    for (item, body) in zip(items, bodies) {
+      writer.byteString(keys[item.stream])
+      writer.u32(UInt32(body.count))
+      writer.bytes(body.span)
+    }
+    return writer.finish()
+  }
+
+  /// Returns the payload of the entry, given bytes that contain each of `records` at its offset.
+  package func encoded(verbatim bytes: Bytes, offsets: [Int]) -> Bytes {
+    var writer = header(flags: Self.verbatimFlag, bodyBytes: bytes.count)
+    writer.u32(UInt32(bytes.count))
+    writer.bytes(bytes.span)
+    var end = 0
+    for (item, offset) in zip(items, offsets) {
+      writer.byteString(keys[item.stream])
+      writer.u32(item.record.location.size)
+      writer.u32(UInt32(offset - end))
+      end = offset + Int(item.record.location.size)
+    }
+    return writer.finish()
+  }
+
+  private func header(flags: UInt32, bodyBytes: Int) -> ByteWriter {
+    var writer = ByteWriter(capacity: 64 + 48 * count + bodyBytes)
     writer.bytes(Self.magic.span)
     writer.u8(Self.version)
-    writer.u32(UInt32(items.count))
+    writer.u32(UInt32(items.count) | flags)
     var last = RecordLocation(index: 0, offset: 0, size: 0)
     for (stream, record) in items {
       let location = record.location
@@ -76,12 +106,7 @@ package struct Relocation: Sendable {
       writer.u64(UInt64(location.offset &- last.nextOffset(in: location.index, key: keys[stream])))
       last = location
     }
-    for (item, body) in zip(items, bodies) {
-      writer.byteString(keys[item.stream])
-      writer.u32(UInt32(body.count))
-      writer.bytes(body.span)
-    }
-    return writer.finish()
+    return writer
   }
 }
 
@@ -99,6 +124,8 @@ package struct CommittedRelocation: Sendable {
 
   package private(set) var streams: [(key: [UInt8], moves: [Move])] = []
   fileprivate let payloadBytes: Int
+  /// The size of what was copied between the records.
+  fileprivate var gapBytes = 0
 
   /// Decodes an entry payload, or returns `nil` if the payload is not a relocation.
   ///
@@ -112,7 +139,16 @@ package struct CommittedRelocation: Sendable {
     }
     payloadBytes = bytes.byteCount
     var differences: [(index: UInt64, offset: UInt64)] = []
-    for _ in 0..<(try reader.u32()) { differences.append((try reader.u64(), try reader.u64())) }
+    let count = try reader.u32()
+    for _ in 0..<count & ~Relocation.verbatimFlag {
+      differences.append((try reader.u64(), try reader.u64()))
+    }
+    var verbatim: Range<Int>?
+    if count & Relocation.verbatimFlag != 0 {
+      let size = Int(try reader.u32())
+      verbatim = reader.offset..<reader.offset + size
+      try reader.skip(size)
+    }
     var last = RecordLocation(index: 0, offset: 0, size: 0)
     var positions: [HashedKey: Int] = [:]
     for difference in differences {
@@ -129,8 +165,17 @@ package struct CommittedRelocation: Sendable {
         throw FormatError(.inconsistent, "the relocated records are not in log order")
       }
       last = RecordLocation(index: index, offset: offset, size: size)
-      streams[i].moves.append((last, UInt32(reader.offset)))
-      try reader.skip(Int(size))
+      guard let rest = verbatim else {
+        streams[i].moves.append((last, UInt32(reader.offset)))
+        try reader.skip(Int(size))
+        continue
+      }
+      let gap = Int(try reader.u32())
+      guard gap + Int(size) <= rest.count else {
+        throw FormatError(.inconsistent, "a record is outside of the copied bytes")
+      }
+      streams[i].moves.append((last, UInt32(rest.lowerBound + gap)))
+      (verbatim, gapBytes) = (rest.dropFirst(gap + Int(size)), gapBytes + gap)
     }
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "trailing bytes after the last record", at: reader.offset)
@@ -176,6 +221,9 @@ extension Keyspace {
       _ = try? modifyStream(key) { stream, usage in
         moved += stream.relocate(moves, to: index, &usage)
       }
+    }
+    if relocation.gapBytes > 0, moved == relocation.streams.reduce(0, { $0 + $1.moves.count }) {
+      logUsage.addGaps(bytes: relocation.gapBytes)
     }
     logUsage.didApplyEntry(bytes: relocation.payloadBytes)
     return moved

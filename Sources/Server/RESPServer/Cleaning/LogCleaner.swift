@@ -12,6 +12,7 @@ import RaftNode
 /// Invariants:
 /// - The records of a batch move in one entry. Otherwise compressed records could grow by any
 ///   factor, because each part would store the content that they share.
+/// - They take along the deleted records between them if they would otherwise grow.
 /// - At most one timer, scan, load or proposal is pending.
 /// - All mutable state is confined to the event loop.
 final class LogCleaner: @unchecked Sendable {
@@ -108,12 +109,36 @@ final class LogCleaner: @unchecked Sendable {
     }
   }
 
+  /// Returns the entry for the first records of `plan`, which ends before or with the first batch that
+  /// must be copied verbatim.
+  private func encode(_ plan: Relocation, bodies: [Bytes]) -> (count: Int, payload: Bytes) {
+    func packed(_ range: Range<Int>) -> (Relocation, Bytes) {
+      let part = plan.split(after: range.upperBound).step.split(after: range.lowerBound).rest
+      return (part, part.encoded(bodies: Array(bodies[range])))
+    }
+    var rest = plan.split(after: bodies.count).step.records.map(\.location)[...]
+    while let first = rest.first {
+      let page = loader.cachedPage(at: first.index)
+      let last = min(page?.indices.last ?? 0, loader.batch(at: first.index)?.upperBound ?? 0)
+      let batch = rest.prefix { $0.index <= max(last, first.index) }
+      if let page, batch.count > 1, batch.reduce(0, { $0 + Int($1.size) }) > LZ4.windowBytes {
+        let ((part, payload), span) = (packed(batch.indices), page.span(of: batch))
+        let verbatim = part.encoded(verbatim: span.bytes, offsets: span.offsets)
+        if LZ4.size(of: verbatim) < LZ4.size(of: payload) / 32 * 31 {
+          guard rest.startIndex == 0 else { break }
+          return (batch.count, verbatim)
+        }
+      }
+      rest = rest[batch.endIndex...]
+    }
+    return (rest.startIndex, packed(0..<rest.startIndex).1)
+  }
+
   private func propose(
     _ plan: Relocation, bodies: [Bytes], in term: Term, startedAt start: Duration
   ) {
-    let (step, rest) = plan.split(after: bodies.count)
-    let payload = step.encoded(bodies: bodies)
-    let (count, bytes) = (bodies.count, payload.count)
+    let (count, payload) = encode(plan, bodies: bodies)
+    let (rest, bytes) = (plan.split(after: count).rest, payload.count)
     let options = ProposalOptions(fence: term, spaceUse: .cleaning)
     node?.perform(payload: payload, options: options) { [self] result in
       host.execute { [self] in

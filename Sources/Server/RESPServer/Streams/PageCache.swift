@@ -37,6 +37,13 @@ struct PageCache {
       payloads.capacity + 8 * offsets.count + 16 * batches.count + 256
     }
 
+    /// Returns the bytes from the first through the last of some valid records, and their offsets.
+    func span(of locations: ArraySlice<RecordLocation>) -> (bytes: Bytes, offsets: [Int]) {
+      let starts = locations.map { offsets[Int($0.index - indices.lowerBound)] + Int($0.offset) }
+      let end = starts.last! + Int(locations.last!.size)
+      return (payloads[starts[0]..<end], starts.map { $0 - starts[0] })
+    }
+
     /// Returns the body of a record in one of the entries, or `nil` if it is not a valid body.
     func body(at location: RecordLocation) -> Bytes? {
       let entry = Int(location.index - indices.lowerBound)

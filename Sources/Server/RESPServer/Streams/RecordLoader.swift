@@ -88,6 +88,8 @@ final class RecordLoader: @unchecked Sendable {
     cache.page(at: index)?.batches.first { $0.contains(index) }
   }
 
+  func cachedPage(at index: LogIndex) -> PageCache.Page? { cache.page(at: index) }
+
   /// Takes bodies from the cache until one is missing. Returns `true` if the load has completed.
   private func advance(_ load: Load) -> Bool {
     let (locations, missing) = (load.locations, load.missing)
