@@ -47,6 +47,8 @@ package struct SegmentDensity: Sendable {
   package let entryBytes: Int
   /// `SegmentStatistics.paddingBytes`, which compressed entries would hide from `entryBytes`.
   package let sparseFrameBytes: Int
+  /// Whether a repack has left those frames, because they lie between large ones.
+  fileprivate var isRepacked = false
 
   /// Measures a segment that starts at `firstIndex`. `seal` is `nil` if it is not sealed.
   package init(from firstIndex: LogIndex, to end: SegmentEnd, seal: SegmentSeal? = nil) {
@@ -59,7 +61,7 @@ package struct SegmentDensity: Sendable {
   }
 
   /// The most that the entries take after a repack.
-  package var packedBytes: Int { min(entryBytes, fileBytes - sparseFrameBytes) }
+  package var packedBytes: Int { min(entryBytes, fileBytes - (isRepacked ? 0 : sparseFrameBytes)) }
   /// Whether the file takes more than 1.5 times that.
   package var isSparse: Bool { 2 * fileBytes > 3 * packedBytes }
   /// The space that repacking would free, or 0 if the segment is not sparse.
@@ -69,6 +71,8 @@ package struct SegmentDensity: Sendable {
 extension SegmentRecord {
   /// The density of the segment, or `nil` if it is active.
   package var density: SegmentDensity? {
-    end.map { SegmentDensity(from: firstIndex, to: $0, seal: seal) }
+    var density = end.map { SegmentDensity(from: firstIndex, to: $0, seal: seal) }
+    density?.isRepacked = purpose == .repacked
+    return density
   }
 }

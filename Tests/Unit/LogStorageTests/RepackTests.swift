@@ -72,6 +72,21 @@ import Testing
     }
   }
 
+  @Test func smallFramesBetweenLargeOnesAreRepackedOnlyOnce() throws {
+    let log = try Log()
+    let large = Bytes(String(repeating: "x", count: 40_000))
+    for _ in 0..<200 {
+      for payload in [large, Bytes("tiny")] {
+        _ = try log.fixture.engine.append(payload.span, kind: .data, term: 0)
+        try log.fixture.runUntilIdle(at: log.now)
+      }
+    }
+    try log.idle()
+    let writeCount = log.fixture.disk.writeCount
+    try log.idle(for: .seconds(7200))
+    #expect(log.fixture.disk.writeCount == writeCount)
+  }
+
   @Test(arguments: [0, 57, 1500, 2600, 5000]) func idleLogMeetsTheBound(bytes: Int) throws {
     let log = try Log()
     try log.append(1000, bytes: bytes)

@@ -182,7 +182,9 @@ package final class SegmentRepack: DiskTask, @unchecked Sendable {
     stage = .verifying(segment)
     writes += segment.contentSteps
     let sourceBytes = sources.reduce(0) { $0 + $1.density!.fileBytes }
-    if segment.record.capacity >= sourceBytes { outcome = .noGain }
+    // A result of the same size is kept if that prevents further attempts.
+    let gainMin = segment.record.density!.isSparse ? 1 : 0
+    if sourceBytes - segment.record.capacity < gainMin { outcome = .noGain }
   }
 
   private func require(_ isIntact: Bool) throws {

@@ -88,7 +88,7 @@ private struct LogSummary {
     log.segments.reduce(0) { bytes, segment in
       let (record, end) = (segment.record, segment.record.end ?? segment.scan?.end)
       let density = end.map { SegmentDensity(from: record.firstIndex, to: $0, seal: record.seal) }
-      return bytes + (density?.paddingBytes ?? 0)
+      return bytes + ((record.density ?? density)?.paddingBytes ?? 0)
     }
   }
 
