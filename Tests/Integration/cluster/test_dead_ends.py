@@ -348,7 +348,7 @@ def test_records_that_compress_only_with_deleted_ones_do_not_grow(cluster):
     ids = itertools.count(1)
 
     def alternating():
-        pair = [b"".join(os.urandom(1500) + bytes(500) for _ in range(15)) for _ in range(2)]
+        pair = ["".join(os.urandom(750).hex() + " " * 500 for _ in range(15)) for _ in range(2)]
         return [("XADD", "s", next(ids), "v", pair[i % 2]) for i in range(33)]
 
     count = 33 * fill(node, alternating)
@@ -385,7 +385,7 @@ def test_large_delivery_is_not_starved_by_deletions(network):
     network.create(1, volume_bytes=48 * MIB)
     node = network.start(size=1)[1]
     node.call("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")
-    fill(node, lambda: [("XADD", "s", "*", "v", os.urandom(300)) for _ in range(300)])
+    fill(node, lambda: [("XADD", "s", "*", "v", os.urandom(150).hex()) for _ in range(300)])
     done = threading.Event()
 
     def delete(size):
@@ -397,7 +397,23 @@ def test_large_delivery_is_not_starved_by_deletions(network):
         results = pool.map(delete, [3000] * 6 + [800_000])
         try:
             delete_nothing(node, 2 * MIB)
-            assert node.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+            for _ in range(3):
+                assert node.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
         finally:
             done.set()
         list(results)
+
+
+@pytest.mark.parametrize("quota", [(), ("--log-max", 16 * MIB)], ids=["disk", "quota"])
+def test_follower_repacks_the_retained_entries_that_follow_a_snapshot(network, quota):
+    network.create(3, volume_bytes=32 * MIB)
+    leader = network.start(*quota).leader()
+    follower = next(node for node in network if node is not leader)
+    follower.stop()
+    delete_nothing(leader, 40 * MIB)
+    for _ in range(9000):
+        leader.call("XADD", "s", "*", "v", "tiny")
+    leader.call("RAFT", "SNAPSHOT")
+    follower.start()
+    leader.call("XADD", "s", "*", "v", "last")
+    network.wait_until(lambda: follower.try_call("XLEN", "s") == 9001, "the follower catches up")

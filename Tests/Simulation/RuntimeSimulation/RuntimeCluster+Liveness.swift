@@ -56,7 +56,10 @@ extension RuntimeCluster {
     // Write only after the membership change. A joining node is rightly not promoted while entries
     // arrive faster than it stores them, and with small segments a slow disk stores few per second.
     if let member = members.first(where: { $0.suffrage != .voter && $0.suffrage != .learner }) {
-      return "node \(member.id) is still \(member.suffrage)"
+      let progress = status.peers.first { $0.id == member.id }
+      let own = try? await nodes[member.id].status()
+      oracle.note("node \(member.id): \(own as Any)")
+      return "node \(member.id) is still \(member.suffrage): \(progress as Any)"
     }
     for member in members {
       if await workload.write(on: member.id, of: self) { continue }

@@ -205,9 +205,7 @@ package struct Node: ~Copyable {
       retention.didApply(through: index, firstRetained: firstRetained, liveData: liveData)
       space.bytesUntilCheck = isFirst ? 0 : space.bytesUntilCheck - 2 * abs(growth)
       state.applied = max(applied, index)
-      // Automatic snapshots will compact the entries that the state machine does not retain.
-      let released = schedule.policy.isAutomatic ? max(firstRetained ?? .max, 1) - 1 : 0
-      state.engine.limitRepacking(through: min(index, core.commitIndex), released: released)
+      limitRepacking()
       step(.applied(index, lastDataIndex: lastDataIndex))
       takeSnapshotIfDue()
     case .cleanerBlocked(let isBlocked): step(.cleanerBlocked(isBlocked))

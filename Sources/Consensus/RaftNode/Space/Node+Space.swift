@@ -220,6 +220,7 @@ extension Node {
       isWaitingForSpace || diskFull != nil && (usage.capacity == nil || !allFilesFit)
     state.engine.limitSegments(toBytes: needsSmallest ? 0 : step)
     state.engine.limitRepacking(toBytes: budget.repackBytesMax, padding: budget.toleranceBytes)
+    limitRepacking()
     // Preallocation must not take the space of the next snapshot, as long as that can free any.
     // Nothing paces a follower outside of the quorum, so half a step also stays free for a repack.
     let slack = (core.roleKind == .leader ? min(step, usage.stepBytesMin) : step) / 2
@@ -240,6 +241,15 @@ extension Node {
     if budget.report.promisedBytes > budget.report.freeBytes, active.bytes > activeBytesMax {
       state.engine.releaseUnusedSpace()
     }
+  }
+
+  /// Tells the engine which entries to repack. They include the retained entries that arrive after a
+  /// snapshot, and are never applied.
+  mutating func limitRepacking() {
+    // Automatic snapshots will compact the entries that the state machine does not retain.
+    let released = schedule.policy.isAutomatic ? max(retention.firstIndex ?? .max, 1) - 1 : 0
+    let covered = max(applied, snapshotIndex ?? 0)
+    state.engine.limitRepacking(through: min(covered, core.commitIndex), released: released)
   }
 
   /// Compacts the log, and starts a snapshot if space or a lagging follower calls for one.
