@@ -8,9 +8,11 @@ package enum LZ4 {
 
   /// Returns about the size that `bytes` take in a batch with `Compression.thorough`.
   package static func size(of bytes: Bytes) -> Int {
-    var writer = ByteWriter(capacity: bytes.count)
-    return compress(bytes.span, into: &writer, limit: bytes.count, inPieces: true)
-      ? writer.count : bytes.count
+    [true, false].reduce(bytes.count) { limit, inPieces in
+      var writer = ByteWriter(capacity: limit)
+      return compress(bytes.span, into: &writer, limit: limit, inPieces: inPieces)
+        ? writer.count : limit
+    }
   }
 
   /// Compresses `bytes` and appends the result to `writer`.

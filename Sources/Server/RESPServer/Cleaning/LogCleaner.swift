@@ -124,7 +124,9 @@ final class LogCleaner: @unchecked Sendable {
       if let page, batch.count > 1, batch.reduce(0, { $0 + Int($1.size) }) > LZ4.windowBytes {
         let ((part, payload), span) = (packed(batch.indices), page.span(of: batch))
         let verbatim = part.encoded(verbatim: span.bytes, offsets: span.offsets)
-        if LZ4.size(of: verbatim) < LZ4.size(of: payload) / 32 * 31 {
+        // Comparing is slow, and most batches have no gaps.
+        let hasGaps = span.bytes.count > payload.count + 32 * batch.count
+        if hasGaps, LZ4.size(of: verbatim) < LZ4.size(of: payload) / 32 * 31 {
           guard rest.startIndex == 0 else { break }
           return (batch.count, verbatim)
         }
