@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 import redis
 
+from harness.cluster import Node
 from harness.faults import overwrite
 from harness.process import TIMEOUT, raftlog, spawn
 
@@ -417,3 +418,14 @@ def test_follower_repacks_the_retained_entries_that_follow_a_snapshot(network, q
     follower.start()
     leader.call("XADD", "s", "*", "v", "last")
     network.wait_until(lambda: follower.try_call("XLEN", "s") == 9001, "the follower catches up")
+
+
+def test_node_joins_through_a_log_that_exceeds_its_quota(cluster):
+    leader = cluster.start(size=1)[1]
+    delete_nothing(leader, 30 * MIB)
+    leader.call("SET", "key", "value")
+    new = Node(cluster, 2)
+    new.start("--join", leader.peer_address, "--log-max", 16 * MIB, peers=[new])
+    cluster.nodes.append(new)
+    raftlog("members", "add", new.member, "--at", leader.client_address)
+    assert new.call("GET", "key") == "value"

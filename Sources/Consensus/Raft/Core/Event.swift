@@ -66,7 +66,8 @@ public enum Event: Sendable {
   /// If they form a quorum, the entry was never committed. The leader then steps down and deletes
   /// the entry and all later entries.
   case entryAbsent(LogIndex, from: Set<UID>)
-  /// The cluster's initial configuration, which this node had lost, is durable again.
+  /// The cluster's initial configuration, which this node lacked, is known. It must be durable if
+  /// this node belongs to it.
   indirect case initialConfigurationRestored(Configuration)
   /// This node's storage was rolled back, so it may have lost entries that it acknowledged. The
   /// node becomes a follower and saves a loss record.

@@ -242,6 +242,12 @@ extension RaftCore {
   /// Returns a member's incarnation in the active configuration, or `nil` if `id` is not a member.
   public func incarnation(of id: NodeID) -> UID? { server.configuration[id]?.incarnation }
 
+  /// The configuration at index 0, or `nil` if it has been compacted. It is empty if it is unknown.
+  package var initialConfiguration: Configuration? {
+    let base = server.log.configurations.base
+    return base.index == 0 ? base.configuration : nil
+  }
+
   /// Returns the position and configuration to record in a snapshot taken at `index`.
   ///
   /// Returns `nil` if no snapshot can be taken there, for example because `index` is not yet

@@ -135,10 +135,12 @@ struct LogMetadata {
     unknownConfigurations.remove(contentsOf: Range(entries.indices))
   }
 
-  /// Sets the configuration at index 0, unless the node already knows a configuration.
+  /// Sets the configuration at index 0, unless the node already knows one before its entries.
   mutating func restoreInitialConfiguration(_ initial: Configuration) {
-    guard configuration.members.isEmpty else { return }
+    guard configurations.base.configuration.members.isEmpty else { return }
+    let entries = configurations.entries
     configurations = ConfigurationHistory(ConfigurationEntry(index: 0, configuration: initial))
+    for entry in entries { configurations.append(entry) }
   }
 
   /// Records that no entries are cached in memory. This is the case after a segment file from the

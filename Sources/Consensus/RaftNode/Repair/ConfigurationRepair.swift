@@ -57,12 +57,11 @@ struct ConfigurationRepair: ~Copyable {
     return .entriesRepaired(slice)
   }
 
-  /// Sends the initial configuration if it is still active. Otherwise, the peer will receive a
+  /// Sends the initial configuration if it is still known. Otherwise, the peer will receive a
   /// later configuration with the log.
   static func sendInitialConfiguration(to peer: NodeID, _ node: inout NodeState) {
-    guard node.core.configurationIndex == 0, node.core.memberCount > 0 else { return }
-    let entry = PayloadBatch(
-      [node.core.status.configuration.configuration.encoded], kind: .configuration)
+    guard let initial = node.core.initialConfiguration, !initial.members.isEmpty else { return }
+    let entry = PayloadBatch([initial.encoded], kind: .configuration)
     let batch = entry.encoded(at: 1, term: 0, time: .epoch, group: node.engine.group, .none)
     node.send(.repairReply(RepairReply(first: 0, compacted: 0)), [batch], to: peer)
   }
@@ -75,6 +74,27 @@ struct ConfigurationRepair: ~Copyable {
       entry.configuration[node.core.id]?.incarnation == node.engine.manifest.incarnation
     else { return }
     node.writeInitialSnapshot(entry.configuration)
+  }
+}
+
+// A node that joins with the entire log has no configuration for a snapshot before the entry that
+// added it. That log may not fit on its disk.
+extension Node {
+  private var needsInitialConfiguration: Bool {
+    budget.needsSnapshot && firstIndex == 1 && core.initialConfiguration?.members.isEmpty == true
+  }
+
+  mutating func requestInitialConfigurationIfNeeded() {
+    guard needsInitialConfiguration, let leader = core.leaderHint, leader != id else { return }
+    state.send(.repair(RepairRequest(first: 0, last: 0)), to: leader)
+  }
+
+  mutating func adoptInitialConfiguration(from batches: [Batch]) {
+    guard needsInitialConfiguration, let batch = batches.first,
+      let entry = try? StoredBatch(batch, batch.header.indices).configurations().first,
+      entry.configuration[id]?.incarnation != engine.manifest.incarnation
+    else { return }
+    step(.initialConfigurationRestored(entry.configuration))
   }
 }
 

@@ -293,6 +293,7 @@ extension Node {
     }
     space.capacity = capacity
     checkSpace()
+    requestInitialConfigurationIfNeeded()
   }
 
   /// Lowers the capacity to the size of the node's files until the next measurement.
