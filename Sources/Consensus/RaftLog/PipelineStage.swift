@@ -2,10 +2,10 @@ import Dispatch
 
 /// Processes values in order on another thread, while the caller produces the next ones.
 ///
-/// It holds two chunks of about 2 MiB, and processes nothing after an error. One thread at a time
+/// It holds two chunks of about 1 MiB, and processes nothing after an error. One thread at a time
 /// may call it, and must end with `wait` or `finish` before it uses what `process` has captured.
 package final class PipelineStage<Value: Sendable>: @unchecked Sendable {
-  private static var chunkBytes: Int { 2 << 20 }
+  private static var chunkBytes: Int { 1 << 20 }
 
   private let queue: DispatchQueue?
   private let process: (Value) throws -> Void
@@ -23,7 +23,7 @@ package final class PipelineStage<Value: Sendable>: @unchecked Sendable {
     chunk.bytes += bytes
     if chunk.bytes >= Self.chunkBytes { try flush() }
     // Do not keep a huge value in each stage.
-    if bytes > 4 * Self.chunkBytes { wait() }
+    if bytes > 8 * Self.chunkBytes { wait() }
   }
 
   /// Processes the remaining values, and throws the first error.

@@ -1,4 +1,5 @@
 import ArgumentParser
+import CLogPOSIX
 import LogArchive
 import LogIO
 import LogInspection
@@ -69,6 +70,8 @@ struct RestoreCommand: RaftlogCommand {
   }
 
   func execute() throws -> ExitStatus {
+    // Otherwise each thread of the pipeline keeps its own freed buffers.
+    raftlog_use_one_malloc_arena()
     let archive = try Archive(url: from)
     if archive.store is DirectoryArchiveStore, isPath(data.path, within: archive.store.location) {
       throw CommandFailure(.usage, "\(data.path) is inside the archive; choose another directory")
