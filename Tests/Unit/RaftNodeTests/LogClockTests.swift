@@ -19,6 +19,19 @@ import Testing
     #expect(clock.time(at: .seconds(1)).milliseconds == 111_000)
   }
 
+  @Test mutating func jumpOfAFollowersMonotonicClockIsLeftOut() {
+    follow(seconds: 100, at: .zero)
+    clock.bounds = ClockBounds(lower: 100_000, upper: 100_000)
+    clock.confirm(at: .seconds(1), repeats: true)
+    #expect(clock.time(at: .seconds(5)).milliseconds == 105_000)
+    #expect(clock.time(at: .seconds(9000)).milliseconds == 101_000)
+    clock.confirm(at: .seconds(9000), repeats: true)
+    #expect(clock.time(at: .seconds(9001)).milliseconds == 102_000)
+    // If it was a pause, a quorum supplies the time.
+    clock.bounds = ClockBounds(lower: 100_000, upper: 100_000)
+    #expect(clock.time(at: .seconds(9001)).milliseconds == 9_101_000)
+  }
+
   @Test mutating func onlyARoundTripMovesAFollowerBackWithinATimeline() {
     follow(seconds: 100, at: .zero)
     follow(seconds: 101, at: .seconds(60))

@@ -44,14 +44,37 @@ package struct LogClock: Sendable {
   private var timeline: UInt64 = 0
   /// Whether the time has not stepped since it was taken from that timeline.
   private var isOnTimeline = false
+  /// The last call of `confirm`, unless the monotonic clock is trusted without it.
+  private var confirmation: Duration?
 
   /// Creates a clock that continues from the last time in the log.
   package init(continuing time: LogTime, at now: Duration) {
     offset = Int64(time.milliseconds) - now.totalMilliseconds
   }
 
+  /// Records that the node is running. With `repeats`, it promises to do so about every second.
+  ///
+  /// A gap of over ten seconds may then be a jump of the monotonic clock, as on a restored virtual
+  /// machine. The clock leaves it out, and continues as after a restart.
+  package mutating func confirm(at now: Duration, repeats: Bool) {
+    skipGap(at: now)
+    confirmation = repeats ? now : nil
+  }
+
+  private func gap(at now: Duration) -> Int64 {
+    guard let confirmation, now - confirmation > .seconds(10) else { return 0 }
+    return (now - confirmation).totalMilliseconds
+  }
+
+  private mutating func skipGap(at now: Duration) {
+    guard gap(at: now) > 0 else { return }
+    self = LogClock(continuing: time(at: now), at: now)
+    (lastCorrection, confirmation) = (now, now)
+  }
+
   /// Follows the time in a leader's message.
   package mutating func follow(_ leader: ClockReading, at now: Duration) {
+    skipGap(at: now)
     let reported = Int64(leader.time.milliseconds) - now.totalMilliseconds
     let (step, isNew) = (Int64(LogTime.stepBackMin), leader.timeline != timeline)
     // A clock that is behind may have stood still, as in a paused virtual machine.
@@ -66,6 +89,7 @@ package struct LogClock: Sendable {
   /// Steps back to a time that the leader is known not to have passed, so that the drift of this
   /// node's monotonic clock does not add up.
   package mutating func limit(to time: LogTime, at now: Duration) {
+    skipGap(at: now)
     guard isOnTimeline, self.time(at: now) > time + .seconds(1) else { return }
     move(to: Int64(time.milliseconds) - now.totalMilliseconds)
     applyBounds()
@@ -73,6 +97,7 @@ package struct LogClock: Sendable {
 
   /// Takes the time from a peer whose log is at least as new, if no leader has supplied it yet.
   package mutating func catchUp(with peer: ClockReading, at now: Duration) {
+    skipGap(at: now)
     guard timeline == 0 else { return }
     // Rounding must not let two restarted nodes push each other forward.
     peer.timeline == 0 ? advance(to: peer.time - .milliseconds(1), at: now) : follow(peer, at: now)
@@ -80,12 +105,14 @@ package struct LogClock: Sendable {
 
   /// Continues from a time that the log is known to have reached, if that is later.
   mutating func advance(to time: LogTime, at now: Duration) {
+    skipGap(at: now)
     move(to: max(offset, Int64(time.milliseconds) - now.totalMilliseconds))
     applyBounds()
   }
 
   /// Returns the reading for a message that this node sends as the leader.
   mutating func lead(in term: Term, at now: Duration) -> ClockReading {
+    if confirmation != nil { confirm(at: now, repeats: false) }
     if !isOnTimeline {
       // Only one node leads in a term, and only during one boot.
       (timeline, isOnTimeline) = (max(term &<< 24, timeline &+ 1), true)
@@ -94,11 +121,12 @@ package struct LogClock: Sendable {
   }
 
   package func reading(at now: Duration) -> ClockReading {
-    ClockReading(time: time(at: now), timeline: isOnTimeline ? timeline : 0)
+    ClockReading(time: time(at: now), timeline: isOnTimeline && gap(at: now) == 0 ? timeline : 0)
   }
 
   package func time(at now: Duration) -> LogTime {
-    min(LogTime(milliseconds: UInt64(clamping: now.totalMilliseconds + offset)), .max)
+    min(
+      LogTime(milliseconds: UInt64(clamping: now.totalMilliseconds + offset - gap(at: now))), .max)
   }
 
   private mutating func applyBounds() {

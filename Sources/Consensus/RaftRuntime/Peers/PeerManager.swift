@@ -124,6 +124,9 @@ final class PeerManager: @unchecked Sendable {
   }
 
   private func updateClockBounds(of member: OpenMember) {
+    // A leader must not step back after a pause, and a group that sleeps has gaps.
+    let isLeader = member.node.roleKind == .leader
+    member.clock.confirm(at: host.now, repeats: !isLeader && !isAlone && member.sleep == nil)
     let start = host.now.totalMilliseconds
     let time = LogTime(milliseconds: host.wallClockMilliseconds)
     clocks.record(time, of: localID, since: start, at: host.now)
@@ -136,7 +139,7 @@ final class PeerManager: @unchecked Sendable {
     publishTime(of: member)
     // An entry makes the correction durable: a node that has missed it can no longer be elected.
     let step = (member.clock.offset &- previous).magnitude
-    if step > LogTime.stepBackMin, member.node.roleKind == .leader, !isAlone {
+    if step > LogTime.stepBackMin, isLeader, !isAlone {
       context?.proposeTick()
     }
   }

@@ -64,7 +64,7 @@ extension Keyspace {
     }.prefix(filter.count)
     let reply = try array(selected, &budget) { element, _ in
       let (id, delivery) = element
-      let idle = max(now - delivery.time, 0)
+      let idle = abs(now - delivery.time)
       return .array([id.reply, delivery.consumer.reply, .integer(idle), .integer(delivery.count)])
     }
     try budget.spend(steps: examined)
