@@ -1,4 +1,4 @@
-import Dispatch
+import LogIO
 
 /// Processes values in order on another thread, while the caller produces the next ones.
 ///
@@ -7,14 +7,14 @@ import Dispatch
 package final class PipelineStage<Value: Sendable>: @unchecked Sendable {
   private static var chunkBytes: Int { 1 << 20 }
 
-  private let queue: DispatchQueue?
+  private let usesThread: Bool
+  private var thread: BlockingThread?
   private let process: (Value) throws -> Void
   private var chunk: (values: [Value], bytes: Int) = ([], 0)
   private var result = Result<Void, any Error>.success(())
 
   package init(usesThread: Bool, process: @escaping (Value) throws -> Void) {
-    queue = usesThread ? DispatchQueue(label: "raftlog.pipeline") : nil
-    self.process = process
+    (self.usesThread, self.process) = (usesThread, process)
   }
 
   /// Queues a value that takes `bytes` of memory. Throws the error of an earlier value.
@@ -34,13 +34,15 @@ package final class PipelineStage<Value: Sendable>: @unchecked Sendable {
   }
 
   /// Blocks until the thread is idle.
-  package func wait() { queue?.sync {} }
+  package func wait() { thread.take()?.join() }
 
   private func flush() throws {
     wait()
     try result.get()
     let values = exchange(&chunk, with: ([], 0)).values
     let work: @Sendable () -> Void = { self.result = Result { try values.forEach(self.process) } }
-    if let queue { queue.async(execute: work) } else { work() }
+    // At the limit of threads, the caller does the work.
+    thread = usesThread ? try? BlockingThread(work) : nil
+    if thread == nil { work() }
   }
 }

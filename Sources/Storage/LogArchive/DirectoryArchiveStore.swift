@@ -34,7 +34,7 @@ public struct DirectoryArchiveStore: ArchiveStore {
       file.dropPageCache()
       try directory.rename(temporary, to: name)
     } catch {
-      try? directory.remove(temporary)
+      try? directory.unlink(temporary)
       throw error
     }
     try directory.sync(nil)
@@ -53,7 +53,11 @@ public struct DirectoryArchiveStore: ArchiveStore {
     for group in try ifExists({ try POSIXDirectory(path: location).list() }) ?? []
     where !group.isRegular && ArchiveHistory.isDirectory(group.name) {
       var result = Result<Void, any Error>.success(())
-      try POSIXDirectory(path: "\(location)/\(group.name)").forEachFile { file in
+      let directory = try POSIXDirectory(path: "\(location)/\(group.name)")
+      // A backup reuses listed objects, whose writer may have died before its sync. This can fail on a
+      // read-only file system.
+      try? directory.sync(nil)
+      try directory.forEachFile { file in
         guard case .success = result else { return }
         // An object that is not a regular file is listed too, so that reading it is an error.
         result = Result { try visit("\(group.name)/\(file.name)", file.size) }
@@ -65,7 +69,7 @@ public struct DirectoryArchiveStore: ArchiveStore {
   /// Removes a file. If it reappears after a power failure, it is pruned again.
   public func delete(_ name: String) throws {
     let (path, name) = split(name)
-    try ifExists { try POSIXDirectory(path: path).remove(name) }
+    try ifExists { try POSIXDirectory(path: path).unlink(name) }
   }
 
   private func split(_ name: String) -> (path: String, name: String) {

@@ -1,4 +1,3 @@
-import Dispatch
 import Synchronization
 import SystemPackage
 
@@ -16,10 +15,11 @@ import SystemPackage
 /// therefore cannot fill the disk. Readers in any process announce themselves with a shared lock.
 final class DeletedFile: Sendable {
   private static let all = Mutex<[DeletedFile]>([])
-  private static let queue = DispatchQueue(label: "raftlog.deleted-files")
+  private static let isPolling = Mutex(false)
 
   private let descriptor: Int32
   private let directory: String
+  private let device: dev_t
 
   /// Opens a file that is about to be deleted. Call `keepWhileRead` after that.
   init?(_ name: String, in directory: POSIXDirectory) {
@@ -29,7 +29,9 @@ final class DeletedFile: Sendable {
     let flags = O_WRONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK
     let descriptor = unsafe openat(directory.descriptor, name, flags)
     guard descriptor >= 0 else { return nil }
-    (self.descriptor, self.directory) = (descriptor, directory.path)
+    var status = stat()
+    _ = unsafe fstat(descriptor, &status)
+    (self.descriptor, self.directory, device) = (descriptor, directory.path, status.st_dev)
   }
 
   deinit { _ = close(descriptor) }
@@ -42,7 +44,8 @@ final class DeletedFile: Sendable {
     // A file with another link is somebody's copy.
     guard isBeingRead, status?.st_nlink == 0 else { return }
     Self.all.withLock { $0.append(self) }
-    closeWhenUnread()
+    // Without a thread, the next deletion tries again, and `reclaim` still frees the space.
+    Self.isPolling.withLock { $0 = $0 || BlockingThread.start { Self.closeWhenUnread() } }
   }
 
   /// The space that `reclaim` would free on the file system of `path`.
@@ -70,7 +73,7 @@ final class DeletedFile: Sendable {
     let files = all.withLock { $0 }
     var status = stat()
     guard !files.isEmpty, unsafe stat(path, &status) == 0 else { return [] }
-    return files.filter { $0.status?.st_dev == status.st_dev }
+    return files.filter { $0.device == status.st_dev }
   }
 
   private var status: stat? {
@@ -82,10 +85,17 @@ final class DeletedFile: Sendable {
     flock(descriptor, LOCK_EX | LOCK_NB) != 0 && lastError() == .wouldBlock
   }
 
-  private func closeWhenUnread() {
-    Self.queue.asyncAfter(deadline: .now() + .milliseconds(100)) { [self] in
-      if isBeingRead { return closeWhenUnread() }
-      Self.all.withLock { $0.removeAll { $0 === self } }
+  private static func closeWhenUnread() {
+    var continues = true
+    while continues {
+      BlockingThread.sleep(for: .milliseconds(100))
+      for file in all.withLock({ $0 }) where !file.isBeingRead {
+        all.withLock { $0.removeAll { $0 === file } }
+      }
+      isPolling.withLock {
+        continues = !all.withLock { $0.isEmpty }
+        $0 = continues
+      }
     }
   }
 }

@@ -134,8 +134,13 @@ public final class POSIXDirectory: StorageDirectory {
   /// Deletes a file. A reader can finish a deleted segment or snapshot, unless the disk fills up.
   public func remove(_ name: String) throws(StorageError) {
     let file = DeletedFile(name, in: self)
-    _ = try retrying(.remove, "\(path)/\(name)") { unsafe unlinkat(descriptor, name, 0) }
+    try unlink(name)
     file?.keepWhileRead()
+  }
+
+  /// Deletes a file that is not part of a log, and may be on a file system that hangs.
+  package func unlink(_ name: String) throws(StorageError) {
+    _ = try retrying(.remove, "\(path)/\(name)") { unsafe unlinkat(descriptor, name, 0) }
   }
 
   /// Deletes an empty subdirectory.

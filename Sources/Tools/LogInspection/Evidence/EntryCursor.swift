@@ -66,7 +66,7 @@ private struct OpenSegment {
       batches = try inspection.batches(of: segment, in: file, header: header)
       reader = try FrameReader(file, header: header)
     } catch {
-      guard error.isNotFound else { throw error }
+      guard error.isNotFound, !error.wasDeletedByWriter else { throw error }
       return nil
     }
   }
