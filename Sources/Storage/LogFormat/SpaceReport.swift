@@ -77,7 +77,9 @@ public struct SpaceReport: Hashable, Sendable {
   }
 
   /// Returns the most that entries of `bytes` take from `freeBytes`, if they also add `stateBytes`.
+  /// Cleaning adds no state, and can give its compressed size there.
   package func cost(of use: SpaceUse, bytes: Int, stateBytes: Int) -> Int {
+    if use == .cleaning, stateBytes > 0 { return stateBytes + 2 * Layout.page }
     let (copies, addsData) = (countsSnapshots ? 2 : 1, use == .growth || use == .records)
     return (addsData ? copies : 1) * bytes + copies * stateBytes + 2 * Layout.page
   }

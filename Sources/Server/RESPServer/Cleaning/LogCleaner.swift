@@ -111,7 +111,8 @@ final class LogCleaner: @unchecked Sendable {
 
   /// Returns the entry for the first records of `plan`, which ends before or with the first batch that
   /// must be copied verbatim.
-  private func encode(_ plan: Relocation, bodies: [Bytes]) -> (count: Int, payload: Bytes) {
+  private func encode(_ plan: Relocation, bodies: [Bytes]) -> (count: Int, Bytes, storedBytes: Int?)
+  {
     func packed(_ range: Range<Int>) -> (Relocation, Bytes) {
       let part = plan.split(after: range.upperBound).step.split(after: range.lowerBound).rest
       return (part, part.encoded(bodies: Array(bodies[range])))
@@ -126,22 +127,23 @@ final class LogCleaner: @unchecked Sendable {
         let verbatim = part.encoded(verbatim: span.bytes, offsets: span.offsets)
         // Comparing is slow, and most batches have no gaps.
         let hasGaps = span.bytes.count > payload.count + 32 * batch.count
-        if hasGaps, LZ4.size(of: verbatim) < LZ4.size(of: payload) / 32 * 31 {
+        if hasGaps, case let size = LZ4.size(of: verbatim), size < LZ4.size(of: payload) / 32 * 31 {
           guard rest.startIndex == 0 else { break }
-          return (batch.count, verbatim)
+          return (batch.count, verbatim, size)
         }
       }
       rest = rest[batch.endIndex...]
     }
-    return (rest.startIndex, packed(0..<rest.startIndex).1)
+    return (rest.startIndex, packed(0..<rest.startIndex).1, nil)
   }
 
   private func propose(
     _ plan: Relocation, bodies: [Bytes], in term: Term, startedAt start: Duration
   ) {
-    let (count, payload) = encode(plan, bodies: bodies)
+    let (count, payload, storedBytes) = encode(plan, bodies: bodies)
     let (rest, bytes) = (plan.split(after: count).rest, payload.count)
-    let options = ProposalOptions(fence: term, spaceUse: .cleaning)
+    var options = ProposalOptions(fence: term, spaceUse: .cleaning)
+    options.stateBytes = storedBytes ?? 0
     node?.perform(payload: payload, options: options) { [self] result in
       host.execute { [self] in
         switch result {
