@@ -162,6 +162,13 @@ package final class BackupJob {
         "a restore would give the later entries of \(writer.catalog), so the log was copied or "
           + "rolled back; if this is the right one, write to it and back it up again")
     }
+    if let base = writer.catalog.base(for: last, skipsTrimmedEntries: true),
+      base.kind == .start, base.previous.index >= first
+    {
+      problems.append(
+        "the archived log was trimmed through \(base.previous.index), so this one was copied or "
+          + "rolled back; if it is the right one, write to it and back it up again")
+    }
     guard problems.isEmpty else {
       let point = writer.catalog.restorePoints.last.map { "index \($0.upperBound)" } ?? "none"
       throw ArchiveError(
@@ -219,7 +226,8 @@ package final class BackupJob {
   private func copy(_ source: BackupSource) throws -> String? {
     let base =
       source.snapshot.map { writer.base($0, boundary: source.boundary) }
-      ?? writer.start(after: source.boundary)
+      ?? writer.start(
+        after: source.boundary, at: max(source.time, LogTime(milliseconds: wallClockNow())))
     let last = source.last.index
     if !source.isCluster { writer.trimmedIndex = source.boundary.index }
     try writer.putLinks()

@@ -5,11 +5,13 @@ extension Archive {
   package func index(at time: LogTime, in catalog: ArchiveCatalog) throws -> LogIndex {
     // The last entry that is not later, and the first that is.
     var (before, after) = (LogIndex?.none, LogIndex?.none)
-    func record(_ indices: ClosedRange<LogIndex>, isLater: Bool) {
-      if isLater {
+    var peak: (time: LogTime, index: LogIndex) = (.epoch, 0)
+    func record(_ indices: ClosedRange<LogIndex>, _ latest: LogTime) {
+      if latest > time {
         after = min(after ?? .max, indices.lowerBound)
       } else {
         before = max(before ?? 0, indices.upperBound)
+        if latest >= peak.time { peak = (latest, indices.lowerBound) }
       }
     }
     for object in catalog.objects {
@@ -18,14 +20,14 @@ extension Archive {
         guard object.kind == .snapshot, object.times.upperBound > .epoch,
           object.times.upperBound <= time
         else { continue }
-        record(object.last.index...object.last.index, isLater: false)
-      } else if object.times.contains(time) {
+        before = max(before ?? 0, object.last.index)
+      } else if object.times.contains(time) || catalog.indices(of: object) != object.indices {
         try read(ClosedRange(catalog.indices(of: object)), in: catalog) { entries in
-          for entry in entries { record(entry.index...entry.index, isLater: entry.time > time) }
+          for entry in entries { record(entry.index...entry.index, entry.time) }
           return true
         }
       } else {
-        record(ClosedRange(catalog.indices(of: object)), isLater: object.times.lowerBound > time)
+        record(ClosedRange(catalog.indices(of: object)), object.times.upperBound)
       }
     }
     func failure(_ reason: String, near index: LogIndex) -> ArchiveError {
@@ -49,6 +51,20 @@ extension Archive {
       throw failure(
         "entry \(before + 1) is not archived, so writes before that time may be missing",
         near: before)
+    }
+    // After a step back, the entries that seem to be earlier may have been written later.
+    var last = catalog.bases.last { $0.kind == .snapshot && $0.last.index == before }?.times
+      .upperBound
+    if last == nil {
+      try read(before...before, in: catalog) { entries in
+        last = entries[0].time
+        return false
+      }
+    }
+    if let last, last + .seconds(1) < peak.time {
+      throw failure(
+        "the time steps back from \(peak.time) to \(last), because a clock was wrong; choose an "
+          + "index from \(peak.index) to \(before)", near: peak.index)
     }
     return before
   }

@@ -165,13 +165,11 @@ public struct ArchiveCatalog: Sendable {
   func oldestNeededBase(at time: LogTime, through index: LogIndex, keeping first: LogIndex)
     -> ArchiveObject?
   {
-    let limit = objects.lazy.filter { $0.times.upperBound > time }
+    let limit = objects.lazy.filter { $0.kind != .start && $0.times.upperBound > time }
       .reduce(index) { min($0, $1.isBase ? $1.last.index : $1.previous.index) }
-    // A trim has no time, so only a later entry shows that it is old enough.
-    let dated = objects.last { $0.kind == .entries && $0.times.lowerBound <= time }?.previous.index
     return bases.last {
       $0.last.index <= limit && $0.previous.index < first
-        && ($0.kind == .start ? $0.last.index <= dated ?? 0 : $0.times.upperBound <= time)
+        && $0.times.upperBound <= time
         && points(from: $0)?.contains($0.last.index) == true
     }
   }

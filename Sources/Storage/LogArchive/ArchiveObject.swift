@@ -28,7 +28,7 @@ public struct ArchiveObject: Hashable, Sendable {
   public let previous: LogPosition
   /// The position of the last entry that the object contains or summarizes.
   public let last: LogPosition
-  /// The earliest and the latest time of the entries, or the time at which a snapshot was made.
+  /// The earliest and the latest time of the entries, or the time at which a base was made.
   public internal(set) var times = LogTime.epoch...LogTime.epoch
   /// The size in bytes.
   public internal(set) var size = 0

@@ -185,13 +185,13 @@ package struct ArchiveWriter {
   }
 
   /// Describes the base of a log without a snapshot.
-  package func start(after boundary: LogPosition = LogPosition())
+  package func start(after boundary: LogPosition = LogPosition(), at time: LogTime = .epoch)
     -> ArchiveObject
   {
-    let last = boundary.index == 0 ? 0 : lastIndex
+    let (last, time) = boundary.index == 0 ? (0, .epoch) : (lastIndex, min(time, .max))
     return ArchiveObject(
       history: label(at: last), kind: .start, previous: boundary,
-      last: LogPosition(term: boundary.term, index: last))
+      last: LogPosition(term: boundary.term, index: last), times: time...time)
   }
 
   /// Plans the uploads from a log that starts at `firstIndex`.
@@ -434,7 +434,8 @@ package struct ArchiveWriter {
     let unneeded = catalog.bases.filter { $0.rank >= base.rank }.map(\.previous.index).min()!
     func positions(where isExpired: (ArchiveObject) -> Bool) -> [Int] {
       objects.indices.filter {
-        isExpired(objects[$0]) && objects[$0].times.upperBound <= time
+        isExpired(objects[$0])
+          && (objects[$0].kind == .start || objects[$0].times.upperBound <= time)
           && !protected.uses(objects[$0])
       }
     }

@@ -157,8 +157,12 @@ def test_trim_of_a_copy_takes_nothing_from_the_original(source):
     shutil.copytree(source.path, "copy")
     raftlog("trim", "--data", "copy", "--through", 8)
     backup("copy")
+    failure = backup(source, status=None)
+    assert failure.status != Exit.OK and "write to it" in failure.stderr
     source.append(["later"])
     backup(source, "--retention", "1ms")
+    restore("--skip-trimmed", data="skipped")
+    assert Log("skipped").read().stdout == source.read().stdout
     restore()
     assert Log("restored").read().stdout == source.read().stdout
 
@@ -180,8 +184,7 @@ def test_retention_deletes_only_what_the_newest_base_does_not_need(source):
     raftlog("trim", "--data", source, "--through", 4)
     assert "restore points: 0-9" in backup(source, "--retention", "1ms").stdout
     source.append(["later"])
-    # Only an expired entry after the trim shows that the trim has expired.
-    assert "restore points: 0-10" in backup(source, "--retention", "1ms").stdout
+    assert "restore points: 9-10" in backup(source, "--retention", "1ms").stdout
     source.append(["last"])
     assert "restore points: 9-11" in backup(source, "--retention", "1ms").stdout
     assert len(entry_objects()) == 4

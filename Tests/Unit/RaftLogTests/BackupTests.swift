@@ -131,7 +131,7 @@ import Testing
       writer.trimmedIndex = boundary.index
       try writer.append(entries)
       try writer.flush()
-      try writer.put(writer.start(after: boundary), from: nil)
+      try writer.put(writer.start(after: boundary, at: entries.last!.time), from: nil)
     }
     return writer
   }
@@ -145,7 +145,15 @@ import Testing
     #expect(indices == [nil, 2, 2, nil, 5, 6, nil, 8, nil])
   }
 
-  @Test(arguments: [(19, 0), (25, 0), (35, 2), (55, 3), (99, 4)] as [(UInt64, LogIndex)])
+  @Test func timeIsAmbiguousWhileTheClockIsSetBack() throws {
+    let catalog = try write([[50_000, 60_000], [1000], [70_000], [80_000]]).catalog
+    let indices = [65_000, 75_000].map {
+      try? Archive(store: store).index(at: LogTime(milliseconds: $0), in: catalog)
+    }
+    #expect(indices == [nil, 4])
+  }
+
+  @Test(arguments: [(19, 0), (25, 2), (35, 2), (55, 4), (99, 5)] as [(UInt64, LogIndex)])
   func pruningStopsAtTheFirstEntryWithinTheRetention(limit: UInt64, first: LogIndex) throws {
     var writer = try write([[10], [20], [50], [30], [60]])
     try writer.prune(before: LogTime(milliseconds: limit))
