@@ -12,7 +12,7 @@ struct Read: RaftlogCommand {
   static let configuration = CommandConfiguration(
     abstract: "Prints the payload of each entry on its own line.",
     discussion: """
-      The command takes no lock, so it can run while another process appends. It stops at the \
+      The command blocks no writer, so it can run while another process appends. It stops at the \
       first unreadable entry and reports the problem on standard error. It also fails if it cannot \
       prove that the printed entries are current.
       """)

@@ -32,6 +32,15 @@ import Testing
     #expect(clock.time(at: .seconds(9001)).milliseconds == 9_101_000)
   }
 
+  @Test mutating func peerVouchesForAPauseDespiteLateMessages() {
+    follow(seconds: 100, at: .zero)
+    clock.confirm(at: .zero, repeats: true)
+    follow(seconds: 101, at: .seconds(15))
+    clock.vouch(for: LogTime(milliseconds: 999_000), at: .seconds(15))
+    follow(seconds: 102, at: .seconds(15))
+    #expect(clock.time(at: .seconds(15)).milliseconds == 115_000)
+  }
+
   @Test mutating func onlyARoundTripMovesAFollowerBackWithinATimeline() {
     follow(seconds: 100, at: .zero)
     follow(seconds: 101, at: .seconds(60))

@@ -46,6 +46,8 @@ package struct LogClock: Sendable {
   private var isOnTimeline = false
   /// The last call of `confirm`, unless the monotonic clock is trusted without it.
   private var confirmation: Duration?
+  /// The offset that includes the gaps in the monotonic clock, until it is known whether they were real.
+  private var offsetWithGaps: Int64?
 
   /// Creates a clock that continues from the last time in the log.
   package init(continuing time: LogTime, at now: Duration) {
@@ -55,7 +57,7 @@ package struct LogClock: Sendable {
   /// Records that the node is running. With `repeats`, it promises to do so about every second.
   ///
   /// A gap of over ten seconds may then be a jump of the monotonic clock, as on a restored virtual
-  /// machine. The clock leaves it out, and continues as after a restart.
+  /// machine. The clock leaves it out, unless a peer vouches for it.
   package mutating func confirm(at now: Duration, repeats: Bool) {
     skipGap(at: now)
     confirmation = repeats ? now : nil
@@ -68,8 +70,18 @@ package struct LogClock: Sendable {
 
   private mutating func skipGap(at now: Duration) {
     guard gap(at: now) > 0 else { return }
-    self = LogClock(continuing: time(at: now), at: now)
-    (lastCorrection, confirmation) = (now, now)
+    offsetWithGaps = max(offsetWithGaps ?? offset, offset)
+    offset -= gap(at: now)
+    (bounds, lastCorrection, confirmation) = (ClockBounds(), now, now)
+  }
+
+  /// Counts as much of a gap as any clock of a peer has reached too.
+  package mutating func vouch(for time: LogTime, at now: Duration) {
+    skipGap(at: now)
+    guard let limit = offsetWithGaps else { return }
+    let reached = Int64(min(time, .max).milliseconds) - now.totalMilliseconds - 1
+    offset = max(offset, min(limit, reached))
+    applyBounds()
   }
 
   /// Follows the time in a leader's message.
@@ -77,6 +89,7 @@ package struct LogClock: Sendable {
     skipGap(at: now)
     let reported = Int64(leader.time.milliseconds) - now.totalMilliseconds
     let (step, isNew) = (Int64(LogTime.stepBackMin), leader.timeline != timeline)
+    if isNew { offsetWithGaps = nil }
     // A clock that is behind may have stood still, as in a paused virtual machine.
     if isNew && reported + step < offset || reported - step > offset {
       (bounds, lastCorrection) = (ClockBounds(), now)
@@ -117,11 +130,12 @@ package struct LogClock: Sendable {
       // Only one node leads in a term, and only during one boot.
       (timeline, isOnTimeline) = (max(term &<< 24, timeline &+ 1), true)
     }
-    return reading(at: now)
+    return ClockReading(time: time(at: now), timeline: timeline)
   }
 
   package func reading(at now: Duration) -> ClockReading {
-    ClockReading(time: time(at: now), timeline: isOnTimeline && gap(at: now) == 0 ? timeline : 0)
+    let mayLag = gap(at: now) > 0 || offsetWithGaps ?? offset > offset + Int64(LogTime.stepBackMin)
+    return ClockReading(time: time(at: now), timeline: isOnTimeline && !mayLag ? timeline : 0)
   }
 
   package func time(at now: Duration) -> LogTime {
@@ -132,6 +146,9 @@ package struct LogClock: Sendable {
   private mutating func applyBounds() {
     if let lower = bounds.lower, offset < lower { move(to: lower) }
     if let upper = bounds.upper, offset > upper + Int64(LogTime.stepBackMin) { move(to: upper) }
+    if let upper = bounds.upper, upper < offset + Int64(LogTime.stepBackMin) {
+      offsetWithGaps = nil
+    }
   }
 
   private mutating func move(to target: Int64) {

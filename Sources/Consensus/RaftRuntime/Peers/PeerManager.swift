@@ -309,6 +309,7 @@ extension PeerManager: PeerDelegate {
     let peer = hello.identity.id
     let wasUnknown = clocks.record(hello.clock, of: peer, since: hello.requestTime, at: host.now)
     guard let member, member.node.incarnation(of: peer) != nil else { return wasUnknown }
+    member.clock.vouch(for: max(hello.clock, hello.logClock.time), at: host.now)
     // A peer with an older log may have missed the correction of a wrong time.
     if hello.lastEntry >= member.node.lastPosition {
       member.clock.catchUp(with: hello.logClock, at: host.now)
