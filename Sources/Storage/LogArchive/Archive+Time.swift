@@ -5,13 +5,13 @@ extension Archive {
   package func index(at time: LogTime, in catalog: ArchiveCatalog) throws -> LogIndex {
     // The last entry that is not later, and the first that is.
     var (before, after) = (LogIndex?.none, LogIndex?.none)
-    var peak: (time: LogTime, index: LogIndex) = (.epoch, 0)
+    var peak: (time: LogTime, indices: ClosedRange<LogIndex>) = (.epoch, 0...0)
     func record(_ indices: ClosedRange<LogIndex>, _ latest: LogTime) {
       if latest > time {
         after = min(after ?? .max, indices.lowerBound)
       } else {
         before = max(before ?? 0, indices.upperBound)
-        if latest >= peak.time { peak = (latest, indices.lowerBound) }
+        if latest >= peak.time { peak = (latest, indices) }
       }
     }
     for object in catalog.objects {
@@ -20,7 +20,7 @@ extension Archive {
         guard object.kind == .snapshot, object.times.upperBound > .epoch,
           object.times.upperBound <= time
         else { continue }
-        before = max(before ?? 0, object.last.index)
+        record(object.last.index...object.last.index, object.times.upperBound)
       } else if object.times.contains(time) || catalog.indices(of: object) != object.indices {
         try read(ClosedRange(catalog.indices(of: object)), in: catalog) { entries in
           for entry in entries { record(entry.index...entry.index, entry.time) }
@@ -62,9 +62,14 @@ extension Archive {
       }
     }
     if let last, last + .seconds(1) < peak.time {
+      var index = peak.indices.lowerBound
+      try? read(peak.indices, in: catalog) { entries in
+        index = entries.last { $0.time == peak.time }?.index ?? index
+        return true
+      }
       throw failure(
         "the time steps back from \(peak.time) to \(last), because a clock was wrong; choose an "
-          + "index from \(peak.index) to \(before)", near: peak.index)
+          + "index from \(index) to \(before)", near: index)
     }
     return before
   }

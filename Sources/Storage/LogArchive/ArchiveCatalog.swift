@@ -167,8 +167,11 @@ public struct ArchiveCatalog: Sendable {
   {
     let limit = objects.lazy.filter { $0.kind != .start && $0.times.upperBound > time }
       .reduce(index) { min($0, $1.isBase ? $1.last.index : $1.previous.index) }
+    // A later entry proves that a trim is old. A full store may lack it, so the backup's time counts.
+    let dated = objects.last { $0.kind == .entries && $0.times.lowerBound <= time }?.previous.index
     return bases.last {
-      $0.last.index <= limit && $0.previous.index < first
+      ($0.kind != .start || $0.last.index <= dated ?? 0 || !entries.contains($0.last.index + 1))
+        && $0.last.index <= limit && $0.previous.index < first
         && $0.times.upperBound <= time
         && points(from: $0)?.contains($0.last.index) == true
     }

@@ -184,7 +184,8 @@ def test_retention_deletes_only_what_the_newest_base_does_not_need(source):
     raftlog("trim", "--data", source, "--through", 4)
     assert "restore points: 0-9" in backup(source, "--retention", "1ms").stdout
     source.append(["later"])
-    assert "restore points: 9-10" in backup(source, "--retention", "1ms").stdout
+    # Only an expired entry after the trim shows that the trim has expired.
+    assert "restore points: 0-10" in backup(source, "--retention", "1ms").stdout
     source.append(["last"])
     assert "restore points: 9-11" in backup(source, "--retention", "1ms").stdout
     assert len(entry_objects()) == 4

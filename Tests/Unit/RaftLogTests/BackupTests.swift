@@ -151,9 +151,13 @@ import Testing
       try? Archive(store: store).index(at: LogTime(milliseconds: $0), in: catalog)
     }
     #expect(indices == [nil, 4])
+    let error = #expect(throws: ArchiveError.self) {
+      try Archive(store: store).index(at: LogTime(milliseconds: 65_000), in: catalog)
+    }
+    #expect(error?.nearestIndex == 2)
   }
 
-  @Test(arguments: [(19, 0), (25, 2), (35, 2), (55, 4), (99, 5)] as [(UInt64, LogIndex)])
+  @Test(arguments: [(19, 0), (25, 0), (35, 2), (55, 3), (99, 5)] as [(UInt64, LogIndex)])
   func pruningStopsAtTheFirstEntryWithinTheRetention(limit: UInt64, first: LogIndex) throws {
     var writer = try write([[10], [20], [50], [30], [60]])
     try writer.prune(before: LogTime(milliseconds: limit))
