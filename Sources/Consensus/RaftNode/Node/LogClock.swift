@@ -44,52 +44,16 @@ package struct LogClock: Sendable {
   private var timeline: UInt64 = 0
   /// Whether the time has not stepped since it was taken from that timeline.
   private var isOnTimeline = false
-  /// The last call of `confirm`, unless the monotonic clock is trusted without it.
-  private var confirmation: Duration?
-  /// The offset that includes the gaps in the monotonic clock, until it is known whether they were real.
-  private var offsetWithGaps: Int64?
 
   /// Creates a clock that continues from the last time in the log.
   package init(continuing time: LogTime, at now: Duration) {
     offset = Int64(time.milliseconds) - now.totalMilliseconds
   }
 
-  /// Records that the node is running. With `repeats`, it promises to do so about every second.
-  ///
-  /// A gap of over ten seconds may then be a jump of the monotonic clock, as on a restored virtual
-  /// machine. The clock leaves it out, unless a peer vouches for it.
-  package mutating func confirm(at now: Duration, repeats: Bool) {
-    skipGap(at: now)
-    confirmation = repeats ? now : nil
-  }
-
-  private func gap(at now: Duration) -> Int64 {
-    guard let confirmation, now - confirmation > .seconds(10) else { return 0 }
-    return (now - confirmation).totalMilliseconds
-  }
-
-  private mutating func skipGap(at now: Duration) {
-    guard gap(at: now) > 0 else { return }
-    offsetWithGaps = max(offsetWithGaps ?? offset, offset)
-    offset -= gap(at: now)
-    (bounds, lastCorrection, confirmation) = (ClockBounds(), now, now)
-  }
-
-  /// Counts as much of a gap as any clock of a peer has reached too.
-  package mutating func vouch(for time: LogTime, at now: Duration) {
-    skipGap(at: now)
-    guard let limit = offsetWithGaps else { return }
-    let reached = Int64(min(time, .max).milliseconds) - now.totalMilliseconds - 1
-    offset = max(offset, min(limit, reached))
-    applyBounds()
-  }
-
   /// Follows the time in a leader's message.
   package mutating func follow(_ leader: ClockReading, at now: Duration) {
-    skipGap(at: now)
     let reported = Int64(leader.time.milliseconds) - now.totalMilliseconds
     let (step, isNew) = (Int64(LogTime.stepBackMin), leader.timeline != timeline)
-    if isNew { offsetWithGaps = nil }
     // A clock that is behind may have stood still, as in a paused virtual machine.
     if isNew && reported + step < offset || reported - step > offset {
       (bounds, lastCorrection) = (ClockBounds(), now)
@@ -102,7 +66,6 @@ package struct LogClock: Sendable {
   /// Steps back to a time that the leader is known not to have passed, so that the drift of this
   /// node's monotonic clock does not add up.
   package mutating func limit(to time: LogTime, at now: Duration) {
-    skipGap(at: now)
     guard isOnTimeline, self.time(at: now) > time + .seconds(1) else { return }
     move(to: Int64(time.milliseconds) - now.totalMilliseconds)
     applyBounds()
@@ -110,7 +73,6 @@ package struct LogClock: Sendable {
 
   /// Takes the time from a peer whose log is at least as new, if no leader has supplied it yet.
   package mutating func catchUp(with peer: ClockReading, at now: Duration) {
-    skipGap(at: now)
     guard timeline == 0 else { return }
     // Rounding must not let two restarted nodes push each other forward.
     peer.timeline == 0 ? advance(to: peer.time - .milliseconds(1), at: now) : follow(peer, at: now)
@@ -118,37 +80,30 @@ package struct LogClock: Sendable {
 
   /// Continues from a time that the log is known to have reached, if that is later.
   mutating func advance(to time: LogTime, at now: Duration) {
-    skipGap(at: now)
     move(to: max(offset, Int64(time.milliseconds) - now.totalMilliseconds))
     applyBounds()
   }
 
   /// Returns the reading for a message that this node sends as the leader.
   mutating func lead(in term: Term, at now: Duration) -> ClockReading {
-    if confirmation != nil { confirm(at: now, repeats: false) }
     if !isOnTimeline {
       // Only one node leads in a term, and only during one boot.
       (timeline, isOnTimeline) = (max(term &<< 24, timeline &+ 1), true)
     }
-    return ClockReading(time: time(at: now), timeline: timeline)
+    return reading(at: now)
   }
 
   package func reading(at now: Duration) -> ClockReading {
-    let mayLag = gap(at: now) > 0 || offsetWithGaps ?? offset > offset + Int64(LogTime.stepBackMin)
-    return ClockReading(time: time(at: now), timeline: isOnTimeline && !mayLag ? timeline : 0)
+    ClockReading(time: time(at: now), timeline: isOnTimeline ? timeline : 0)
   }
 
   package func time(at now: Duration) -> LogTime {
-    min(
-      LogTime(milliseconds: UInt64(clamping: now.totalMilliseconds + offset - gap(at: now))), .max)
+    min(LogTime(milliseconds: UInt64(clamping: now.totalMilliseconds + offset)), .max)
   }
 
   private mutating func applyBounds() {
     if let lower = bounds.lower, offset < lower { move(to: lower) }
     if let upper = bounds.upper, offset > upper + Int64(LogTime.stepBackMin) { move(to: upper) }
-    if let upper = bounds.upper, upper < offset + Int64(LogTime.stepBackMin) {
-      offsetWithGaps = nil
-    }
   }
 
   private mutating func move(to target: Int64) {

@@ -124,9 +124,6 @@ final class PeerManager: @unchecked Sendable {
   }
 
   private func updateClockBounds(of member: OpenMember) {
-    // A leader must not step back after a pause, and a group that sleeps has gaps.
-    let isLeader = member.node.roleKind == .leader
-    member.clock.confirm(at: host.now, repeats: !isLeader && !isAlone && member.sleep == nil)
     let start = host.now.totalMilliseconds
     let time = LogTime(milliseconds: host.wallClockMilliseconds)
     clocks.record(time, of: localID, since: start, at: host.now)
@@ -139,7 +136,7 @@ final class PeerManager: @unchecked Sendable {
     publishTime(of: member)
     // An entry makes the correction durable: a node that has missed it can no longer be elected.
     let step = (member.clock.offset &- previous).magnitude
-    if step > LogTime.stepBackMin, isLeader, !isAlone {
+    if step > LogTime.stepBackMin, member.node.roleKind == .leader, !isAlone {
       context?.proposeTick()
     }
   }
@@ -309,7 +306,6 @@ extension PeerManager: PeerDelegate {
     let peer = hello.identity.id
     let wasUnknown = clocks.record(hello.clock, of: peer, since: hello.requestTime, at: host.now)
     guard let member, member.node.incarnation(of: peer) != nil else { return wasUnknown }
-    member.clock.vouch(for: max(hello.clock, hello.logClock.time), at: host.now)
     // A peer with an older log may have missed the correction of a wrong time.
     if hello.lastEntry >= member.node.lastPosition {
       member.clock.catchUp(with: hello.logClock, at: host.now)
