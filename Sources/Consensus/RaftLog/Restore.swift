@@ -98,7 +98,7 @@ public struct Restore: Sendable {
       guard let time, base.kind == .start, base.last.index == index
       else { return base }
       let reason =
-        "the entries through \(base.previous.index) are missing or corrupt, and may have been "
+        "the entries through \(base.previous.index) cannot be restored, and may have been "
         + "trimmed only later"
       throw catalog.failure(.notRestorable, "cannot restore to \(time): \(reason)", near: index)
     }

@@ -71,6 +71,29 @@ extension Archive {
         "the time steps back from \(peak.time) to \(last), because a clock was wrong; choose an "
           + "index from \(index) to \(before)", near: index)
     }
+    // Likewise, the next entry proves nothing if its time was later found to be ahead.
+    var next: [Entry] = []
+    if let object = catalog.objects(containing: before + 1).first(where: { _ in true }) {
+      let indices = before + 1...catalog.indices(of: object).upperBound - 1
+      // A restore does not need this object, so it may be damaged.
+      try? read(indices, in: catalog) { entries in
+        next = [next.first ?? entries[0], (next + entries).min { $0.time < $1.time }!]
+        return true
+      }
+    }
+    if let proof = next.first?.time {
+      let corrected =
+        next.first { $0.time + .seconds(1) < proof }?.index
+        ?? catalog.objects.first {
+          $0.kind != .start && ($0.isBase ? $0.last : $0.previous).index > before
+            && $0.times.lowerBound + .seconds(1) < proof
+        }.map { min($0.last.index, catalog.lastIndex) }
+      if let corrected {
+        throw failure(
+          "entry \(before + 1) is from \(proof), but the clock was then set back; choose an index "
+            + "from \(before) to \(corrected - 1)", near: before)
+      }
+    }
     return before
   }
 }

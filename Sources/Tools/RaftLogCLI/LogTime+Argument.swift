@@ -12,7 +12,10 @@ extension LogTime {
   /// Parses the value of a command-line option.
   static func parse(_ text: String) throws -> LogTime {
     let style = Date.ISO8601FormatStyle(includingFractionalSeconds: text.contains("."))
-    guard isWellFormed(text), let date = try? style.parse(text), date.timeIntervalSince1970 >= 0
+    // Round down, like the times of entries.
+    let digits = text.dropFirst(19).first == "." ? text.dropFirst(20).prefix(while: \.isNumber) : ""
+    let rounded = digits.count > 3 ? String(text.prefix(23) + text[digits.endIndex...]) : text
+    guard isWellFormed(text), let date = try? style.parse(rounded), date.timeIntervalSince1970 >= 0
     else {
       throw ValidationError(
         "use an RFC 3339 time after 1969 with a zone, such as 2026-03-01T14:30:00Z or "

@@ -145,6 +145,14 @@ import Testing
     #expect(indices == [nil, 2, 2, nil, 5, 6, nil, 8, nil])
   }
 
+  @Test(arguments: [[[1000, 90_000, 5000]], [[1000], [90_000], [5000]]] as [[[UInt64]]])
+  func entryFromAClockThatWasAheadIsNoProof(times: [[UInt64]]) throws {
+    let catalog = try write(times).catalog
+    #expect(throws: ArchiveError.self) {
+      try Archive(store: store).index(at: LogTime(milliseconds: 3000), in: catalog)
+    }
+  }
+
   @Test func timeIsAmbiguousWhileTheClockIsSetBack() throws {
     let catalog = try write([[50_000, 60_000], [1000], [70_000], [80_000]]).catalog
     let indices = [65_000, 75_000].map {
