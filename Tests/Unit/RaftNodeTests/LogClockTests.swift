@@ -19,6 +19,16 @@ import Testing
     #expect(clock.time(at: .seconds(1)).milliseconds == 111_000)
   }
 
+  @Test mutating func peerMakesUpForTheDelayOfACorrection() {
+    follow(seconds: 100, at: .zero)
+    var reading = ClockReading()
+    (reading.time.milliseconds, reading.timeline) = (103_000, 2)
+    clock.follow(reading, at: .seconds(17))
+    reading.time.milliseconds = 120_001
+    clock.catchUp(with: reading, at: .seconds(17))
+    #expect(clock.time(at: .seconds(17)).milliseconds == 120_000)
+  }
+
   @Test mutating func onlyARoundTripMovesAFollowerBackWithinATimeline() {
     follow(seconds: 100, at: .zero)
     follow(seconds: 101, at: .seconds(60))

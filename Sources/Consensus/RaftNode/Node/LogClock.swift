@@ -73,6 +73,11 @@ package struct LogClock: Sendable {
 
   /// Takes the time from a peer whose log is at least as new, if no leader has supplied it yet.
   package mutating func catchUp(with peer: ClockReading, at now: Duration) {
+    // The message that corrected this clock may have waited for long, as in a paused process.
+    if isOnTimeline, peer.timeline == timeline, now < lastCorrection + .seconds(5) {
+      offset = max(offset, Int64(peer.time.milliseconds) - now.totalMilliseconds - 1)
+      applyBounds()
+    }
     guard timeline == 0 else { return }
     // Rounding must not let two restarted nodes push each other forward.
     peer.timeline == 0 ? advance(to: peer.time - .milliseconds(1), at: now) : follow(peer, at: now)
