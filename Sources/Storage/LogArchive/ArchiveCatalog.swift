@@ -19,6 +19,8 @@ public struct ArchiveCatalog: Sendable {
   private(set) var lineage = ArchiveListing.Lineage()
   /// The usable bases, ordered by rank.
   private(set) var bases: [ArchiveObject] = []
+  /// The starts whose trim was undone, each with the first index to which it no longer applies.
+  private var undoneStarts: [(base: ArchiveObject, end: LogIndex)] = []
   /// The highest boundary of a start in `bases`.
   private var trimmedIndex: LogIndex = 0
   /// The indices of the usable entries.
@@ -58,6 +60,7 @@ public struct ArchiveCatalog: Sendable {
   mutating func select(_ epoch: UInt64) {
     (history.epoch, lineage) = (epoch, listing.lineage(of: epoch))
     (bases, trimmedIndex, entries, lastIndex) = ([], 0, RangeSet(), 0)
+    undoneStarts = []
     for object in listing.objects { add(object) }
   }
 
@@ -69,12 +72,16 @@ public struct ArchiveCatalog: Sendable {
     guard !object.isMark, lineage.uses(object) else { return }
     let indices = indices(of: object)
     lastIndex = max(lastIndex, indices.upperBound - 1)
-    // A log cannot undo a trim. If it has grown without one, that was the trim of a copy.
+    // A log cannot undo a trim. If it has grown without one, it was copied or repaired.
     if object.kind == .entries, object.parent < trimmedIndex {
-      bases.removeAll {
+      let isUndone: (ArchiveObject) -> Bool = {
         $0.kind == .start && $0.previous.index > object.parent
           && $0.last.index < indices.upperBound - 1
       }
+      undoneStarts += bases.filter(isUndone).map {
+        ($0, max($0.last.index, object.previous.index) + 1)
+      }
+      bases.removeAll(where: isUndone)
       trimmedIndex = bases.last { $0.kind == .start }?.previous.index ?? 0
     }
     if object.kind == .start { trimmedIndex = max(trimmedIndex, object.previous.index) }
@@ -115,6 +122,8 @@ public struct ArchiveCatalog: Sendable {
     // No entry records a trim, so it may be later than `index`, or that of a copy of the log.
     return usable.last { $0.kind == .snapshot }
       ?? (skipsTrimmedEntries ? usable.last : usable.first)
+      ?? undoneStarts.first { index < $0.end && points(from: $0.base)?.contains(index) == true }?
+      .base
   }
 
   /// Returns the last restore point at or before `index`, or else the first one after it.
@@ -185,7 +194,10 @@ public struct ArchiveCatalog: Sendable {
     }
   }
 
-  private var restorable: RangeSet<LogIndex> { RangeSet(bases.compactMap(points)) }
+  private var restorable: RangeSet<LogIndex> {
+    let undone = undoneStarts.compactMap { points(from: $0.base)?.clamped(to: 0..<$0.end) }
+    return RangeSet(bases.compactMap(points) + undone)
+  }
 
   /// Returns the indices that can be restored from `base`, or `nil` if there are none.
   private func points(from base: ArchiveObject) -> Range<LogIndex>? {

@@ -167,6 +167,17 @@ def test_trim_of_a_copy_takes_nothing_from_the_original(source):
     assert Log("restored").read().stdout == source.read().stdout
 
 
+def test_undoing_a_trim_keeps_the_earlier_points(source):
+    shutil.rmtree("archive")
+    shutil.copytree(source.path, "copy")
+    raftlog("trim", "--data", source, "--through", 7)
+    backup(source)
+    Log("copy").append(["more"])
+    assert "restore points: 9-10" in backup("copy").stdout
+    restore("--to-index", 9)
+    assert Log("restored").read().stdout == source.read().stdout
+
+
 def test_backup_of_a_copy_does_not_end_a_fork(source):
     shutil.copytree(source.path, "copy")
     raftlog("truncate", "--data", source, "--after", 6)
