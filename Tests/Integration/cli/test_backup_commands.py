@@ -169,6 +169,7 @@ def test_trim_of_a_copy_takes_nothing_from_the_original(source):
 
 def test_undoing_a_trim_keeps_the_earlier_points(source):
     shutil.rmtree("archive")
+    raftlog("trim", "--data", source, "--through", 2)
     shutil.copytree(source.path, "copy")
     raftlog("trim", "--data", source, "--through", 7)
     backup(source)
