@@ -90,6 +90,8 @@ import Testing
       budget(isQuota: false) { $0.nextSnapshotBytes = steps * Self.step }.report
     }
     let cost = reports[0].cost(of: use, bytes: 100, stateBytes: 2 * Self.step)
+    // Cleaning adds no state. It passes its compressed size instead.
+    guard use != .cleaning else { return #expect(cost == 2 << 20 + 2 * 4096) }
     #expect(cost >= reports[0].freeBytes - reports[1].freeBytes)
   }
 
