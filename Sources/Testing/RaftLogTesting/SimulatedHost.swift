@@ -264,8 +264,11 @@ package final class SimulatedHost: NodeHost {
       // The network may have been partitioned while the packet was in flight.
       guard world.reachableHost(other.id, from: id) === other else { return }
       let delegate = other.state.withLock { $0.delegate }
-      guard let delegate, delegate.acceptedGroup != nil else { return }
+      guard let delegate, let group = delegate.acceptedGroup else { return }
       do {
+        // Only decoding finds all configurations among entries. For speed, other packets skip it.
+        let packet =
+          packet.batches.isEmpty ? packet : try Packet(decoding: packet.encoded, group: group)
         try delegate.received(packet, from: incarnation)
       } catch {
         world.protocolViolation = "node \(other.id) rejected a packet from node \(id): \(error)"

@@ -29,6 +29,9 @@ public struct LogSlice: Hashable, Sendable {
   /// The total size in bytes of the batches that contain the entries.
   public let bytes: Int
   /// The configuration entries within `indices`, in index order.
+  ///
+  /// An outgoing message can omit those that the sender's snapshot includes. The receiver needs all
+  /// of them, so a transport must take them from the entries.
   public let configurations: [ConfigurationEntry]
 
   /// The index of the first entry.

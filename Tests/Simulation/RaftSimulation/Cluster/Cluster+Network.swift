@@ -70,8 +70,10 @@ extension Cluster {
     if steps % 8 == 5 {
       step(member, .receivedPartialMessage(packet.envelope.from, from: incarnation))
     }
-    // Pass about one packet in four through the wire encoding.
-    guard steps % 4 == 0 else { return step(member, .received(packet, from: incarnation)) }
+    // Only decoding finds all configurations among entries. For speed, most other packets skip it.
+    guard !packet.batches.isEmpty || steps % 4 == 0 else {
+      return step(member, .received(packet, from: incarnation))
+    }
     do throws(FormatError) {
       let decoded = try Packet(decoding: packet.encoded, group: group)
       step(member, .received(decoded, from: incarnation))

@@ -45,8 +45,8 @@ struct ClusterOracle {
   /// Each leader's term and last index, used to check the Leader Append-Only property.
   private var leaderLogEnds: [NodeID: (term: Term, last: LogIndex)] = [:]
   private var commits: [NodeID: LogIndex] = [:]
-  /// The index of the latest configuration known to be committed.
-  private var configurationCommit: LogIndex = 0
+  /// The indices of the configurations known to be committed, in ascending order.
+  private var configurationCommits: [LogIndex] = [0]
   /// Each node's configurations, ending with the active one. A leader's list also has the earlier
   /// configurations that may still be in use.
   private var recentConfigurations: [NodeID: [ConfigurationEntry]] = [:]
@@ -157,12 +157,12 @@ struct ClusterOracle {
     }
   }
 
-  /// Checks that a node whose commit index has reached the latest committed configuration does not
-  /// use an older configuration.
+  /// Checks that no configuration between a node's own and its commit index has been committed.
   private mutating func checkConfiguration(of member: SimulatedMember) {
     let (index, commit) = (member.observation.configurationIndex, member.observation.commit)
-    if index <= commit { configurationCommit = max(configurationCommit, index) }
-    if commit >= configurationCommit, index < configurationCommit {
+    if index <= commit, index > configurationCommits.last! { configurationCommits.append(index) }
+    let configurationCommit = configurationCommits.last { $0 <= commit }!
+    if index < configurationCommit {
       // A damaged node may be unable to read the entry. It must not campaign until it can.
       let isPassive = [.follower, .halted].contains(member.observation.role)
       if isPassive, member.damage != nil, member.node.hasUnknownConfiguration { return }
