@@ -29,6 +29,15 @@ import Testing
     #expect(clock.time(at: .seconds(17)).milliseconds == 120_000)
   }
 
+  @Test mutating func restartedNodeTakesTheLatestTimeOfItsPeers() {
+    var reading = ClockReading()
+    for seconds: UInt64 in [100, 160, 100] {
+      (reading.time.milliseconds, reading.timeline) = (seconds * 1000 + 1, 1)
+      clock.catchUp(with: reading, at: .seconds(seconds == 100 ? 0 : 10))
+    }
+    #expect(clock.time(at: .seconds(10)).milliseconds == 160_000)
+  }
+
   @Test mutating func onlyARoundTripMovesAFollowerBackWithinATimeline() {
     follow(seconds: 100, at: .zero)
     follow(seconds: 101, at: .seconds(60))

@@ -71,7 +71,8 @@ package struct LogClock: Sendable {
     applyBounds()
   }
 
-  /// Takes the time from a peer whose log is at least as new, if no leader has supplied it yet.
+  /// Advances to the time of a peer whose log is at least as new, if no leader has supplied one yet.
+  /// An earlier time proves nothing, because the peer's clocks may have stood still.
   package mutating func catchUp(with peer: ClockReading, at now: Duration) {
     // The message that corrected this clock may have waited for long, as in a paused process.
     if isOnTimeline, peer.timeline == timeline, now < lastCorrection + .seconds(5) {
@@ -80,7 +81,7 @@ package struct LogClock: Sendable {
     }
     guard timeline == 0 else { return }
     // Rounding must not let two restarted nodes push each other forward.
-    peer.timeline == 0 ? advance(to: peer.time - .milliseconds(1), at: now) : follow(peer, at: now)
+    advance(to: peer.time - .milliseconds(1), at: now)
   }
 
   /// Continues from a time that the log is known to have reached, if that is later.
