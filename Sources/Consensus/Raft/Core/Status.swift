@@ -248,6 +248,15 @@ extension RaftCore {
     return base.index == 0 ? base.configuration : nil
   }
 
+  /// The earliest committed configuration that this node knows, if it has the entire log. It can stand
+  /// in for the initial one, because a quorum of it refuses its votes to a log that lacks it.
+  package var earliestConfiguration: Configuration? {
+    guard let initial = initialConfiguration else { return nil }
+    return initial.members.isEmpty
+      ? server.log.configurations.entries.first { $0.index <= server.log.commit }?.configuration
+      : initial
+  }
+
   /// Returns the position and configuration to record in a snapshot taken at `index`.
   ///
   /// Returns `nil` if no snapshot can be taken there, for example because `index` is not yet

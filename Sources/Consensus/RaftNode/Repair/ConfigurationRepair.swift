@@ -60,7 +60,7 @@ struct ConfigurationRepair: ~Copyable {
   /// Sends the initial configuration if it is still known. Otherwise, the peer will receive a
   /// later configuration with the log.
   static func sendInitialConfiguration(to peer: NodeID, _ node: inout NodeState) {
-    guard let initial = node.core.initialConfiguration, !initial.members.isEmpty else { return }
+    guard let initial = node.core.earliestConfiguration else { return }
     let entry = PayloadBatch([initial.encoded], kind: .configuration)
     let batch = entry.encoded(at: 1, term: 0, time: .epoch, group: node.engine.group, .none)
     node.send(.repairReply(RepairReply(first: 0, compacted: 0)), [batch], to: peer)
