@@ -169,16 +169,17 @@ package final class BackupJob {
         "the archived log was trimmed through \(base.previous.index), so this one was copied or "
           + "rolled back; if it is the right one, write to it and back it up again")
     }
+    let end = time > .epoch ? "index \(last) (\(time))" : "index \(last)"
     guard problems.isEmpty else {
       let point = writer.catalog.restorePoints.last.map { "index \($0.upperBound)" } ?? "none"
       throw ArchiveError(
         .incomplete,
-        "the backup of \(directory.path) through index \(last) (\(time)) is incomplete: "
+        "the backup of \(directory.path) through \(end) is incomplete: "
           + problems.joined(separator: ". Also, ") + ". Newest restore point: \(point)")
     }
     if let limit { try writer.prune(before: limit, keeping: first) }
     if let fork = writer.fork {
-      throw ArchiveError(.forked, "backed up through index \(last) (\(time)), but \(fork)")
+      throw ArchiveError(.forked, "backed up through \(end), but \(fork)")
     }
     return Backup(
       catalog: writer.catalog, lastIndex: last, time: time, added: writer.added,

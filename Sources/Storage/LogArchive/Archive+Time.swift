@@ -75,10 +75,14 @@ extension Archive {
     var next: [Entry] = []
     if let object = catalog.objects(containing: before + 1).first(where: { _ in true }) {
       let indices = before + 1...catalog.indices(of: object).upperBound - 1
-      // A restore does not need this object, so it may be damaged.
-      try? read(indices, in: catalog) { entries in
-        next = [next.first ?? entries[0], (next + entries).min { $0.time < $1.time }!]
-        return true
+      do {
+        try read(indices, in: catalog) { entries in
+          next = [next.first ?? entries[0], (next + entries).min { $0.time < $1.time }!]
+          return true
+        }
+      } catch let error as ArchiveError where error.object != nil {
+        throw catalog.failure(
+          error.code, "cannot restore to \(time) without the next entry: \(error)", near: before)
       }
     }
     if let proof = next.first?.time {

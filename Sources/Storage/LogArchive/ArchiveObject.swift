@@ -33,7 +33,8 @@ public struct ArchiveObject: Hashable, Sendable {
   /// The size in bytes.
   public internal(set) var size = 0
   /// The epoch that an object of the kind `epoch` continues. For the entries of a standalone log, the
-  /// last index that it had trimmed when they were copied.
+  /// last index that it had trimmed when they were copied. For its snapshot, the number of earlier
+  /// ones at the same index.
   var parent: UInt64 = 0
 
   /// The entries that the object contains, or that a base retains.
@@ -43,8 +44,8 @@ public struct ArchiveObject: Hashable, Sendable {
   /// Whether the object describes a history instead of holding a part of it.
   var isMark: Bool { kind == .epoch || kind == .abandoned }
   /// Orders bases by age. A log that has had a snapshot always needs one.
-  var rank: (Int, LogIndex, LogIndex) {
-    kind == .snapshot ? (1, last.index, previous.index) : (0, previous.index, 0)
+  var rank: (Int, LogIndex, UInt64, LogIndex) {
+    kind == .snapshot ? (1, last.index, parent, previous.index) : (0, previous.index, 0, 0)
   }
 
   /// The name of the object in its store.

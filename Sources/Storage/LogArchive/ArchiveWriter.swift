@@ -178,10 +178,15 @@ package struct ArchiveWriter {
   /// Describes a snapshot from which a log that starts after `boundary` can be restored.
   package func base(_ snapshot: SnapshotContent, boundary: LogPosition) -> ArchiveObject {
     let header = snapshot.header
+    // A standalone log can replace its snapshot without appending, for example in a new format.
+    let newest = catalog.listing.objects.lazy
+      .filter { $0.kind == .snapshot && !$0.history.isCluster && $0.last == header.position }
+      .max { $0.parent < $1.parent }
+    let revision = newest.map { $0.parent &+ ($0.checksum == snapshot.footer.digest ? 0 : 1) }
     return ArchiveObject(
       history: label(at: header.position.index), kind: .snapshot, checksum: snapshot.footer.digest,
       previous: boundary, last: header.position, times: header.time...header.time,
-      size: snapshot.fileBytes)
+      size: snapshot.fileBytes, parent: revision ?? 0)
   }
 
   /// Describes the base of a log without a snapshot.

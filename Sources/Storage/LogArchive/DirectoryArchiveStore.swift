@@ -54,9 +54,8 @@ public struct DirectoryArchiveStore: ArchiveStore {
     where !group.isRegular && ArchiveHistory.isDirectory(group.name) {
       var result = Result<Void, any Error>.success(())
       let directory = try POSIXDirectory(path: "\(location)/\(group.name)")
-      // A backup reuses listed objects, whose writer may have died before its sync. This can fail on a
-      // read-only file system.
-      try? directory.sync(nil)
+      // A backup reuses listed objects, whose writer may have died before its sync.
+      try directory.syncUnlessReadOnly()
       try directory.forEachFile { file in
         guard case .success = result else { return }
         // An object that is not a regular file is listed too, so that reading it is an error.

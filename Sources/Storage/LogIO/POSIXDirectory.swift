@@ -172,6 +172,15 @@ public final class POSIXDirectory: StorageDirectory {
     try Self.syncDirectory("\(path)/\(subdirectory)")
   }
 
+  /// Syncs the directory, unless its file system is read-only and has no such operation.
+  package func syncUnlessReadOnly() throws(StorageError) {
+    do {
+      try sync(nil)
+    } catch {
+      guard [.readOnlyFileSystem, .invalidArgument].contains(error.errno) else { throw error }
+    }
+  }
+
   private static func syncDirectory(_ path: String) throws(StorageError) {
     let directory = try openDirectory(path)
     defer { _ = close(directory) }

@@ -43,6 +43,23 @@ import Testing
     }
   }
 
+  @Test func lastSnapshotAtAnIndexIsRestored() async throws {
+    let archive = try Archive(url: location)
+    try await SegmentedLog.withLog(at: dataDirectory) { log in
+      try await log.append("a".utf8)
+      for state in 1...6 {
+        try await log.saveSnapshot(state, through: 1)
+        try await archive.backUp(dataDirectory: dataDirectory)
+        let path = "\(newDirectory)\(state)"
+        try await Restore(from: archive, catalog: archive.verify()).run(dataDirectory: path)
+        let restored = try await SegmentedLog.withLog(at: path) {
+          try await $0.loadSnapshot(as: Int.self)
+        }
+        #expect(restored == state)
+      }
+    }
+  }
+
   /// Backs up a log whose 12 MiB take several objects.
   private func backUpLargeLog() async throws -> (Archive, ArchiveCatalog) {
     try await SegmentedLog.withLog(at: dataDirectory) { log in

@@ -7,9 +7,10 @@ public import LogFormat
 #endif
 
 extension LogTime {
-  /// Creates the time that is nearest to a date. A date before 1970 becomes the epoch.
+  /// Rounds a date down, like the time of an entry. A date before 1970 becomes the epoch.
   public init(_ date: Date) {
-    let value = (date.timeIntervalSince1970 * 1000).rounded()
+    // The microsecond makes up for the rounding error of a date that is a whole millisecond.
+    let value = (date.timeIntervalSince1970 * 1000 + 0.001).rounded(.down)
     self =
       value > 0
       ? UInt64(exactly: value).map { Swift.min(.init(milliseconds: $0), .max) } ?? .max : .epoch
