@@ -62,6 +62,16 @@ import Testing
     #expect(results.all == ["2: 3", "read 6", "3: unknown"])
   }
 
+  @Test func partOfABatchEndsAtTheTimeOfItsLastEntry() throws {
+    var builder = BatchBuilder(group: UID(high: 1, low: 1), firstIndex: 1)
+    for index: LogIndex in 1...3 {
+      builder.append(
+        Entry(index: index, term: 1, time: LogTime(milliseconds: index), payload: Bytes("1")))
+    }
+    _ = try applier.apply([StoredBatch(Batch(builder.finish(.none).body), 1...2)])
+    #expect(applier.appliedTime?.milliseconds == 2)
+  }
+
   @Test func batchEndsWhenItsTimeIsUpAndReadsAreServedInBetween() throws {
     let batches = [try batch(1, [1, 2]), try batch(3, [4, 8])]
     read(at: 3)

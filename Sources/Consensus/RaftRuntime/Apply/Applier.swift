@@ -36,7 +36,7 @@ package final class Applier: @unchecked Sendable {
   private var state: (any ReplicaState)?
   private var applied: LogIndex = 0
   /// The time of the entry at `applied`, unless a database had applied it before the node started.
-  private(set) var appliedTime: LogTime?
+  package private(set) var appliedTime: LogTime?
   private var proposers: [LogIndex: AnyProposalWaiter] = [:]
   /// The highest index for which a proposer has been registered. Entries after this index have no
   /// proposer, so they are applied without a lookup in `proposers`.
@@ -127,6 +127,10 @@ package final class Applier: @unchecked Sendable {
   {
     precondition(stored.indices.lowerBound <= applied + 1, "entries must be applied without gaps")
     appliedTime = stored.batch.header.lastTime
+    if stored.indices.upperBound < stored.batch.header.lastIndex {
+      let row = Int(stored.indices.upperBound - stored.batch.header.firstIndex)
+      appliedTime = try stored.batch.rows()[row].time
+    }
     if lastAwaitedIndex <= applied, try state.applyWithoutPayloads(stored) {
       applied = stored.indices.upperBound
       return true
