@@ -21,8 +21,8 @@ extension Archive {
   /// Copies the newest snapshot and the committed entries of a cluster member or a standalone log.
   ///
   /// The backup holds every write that the directory showed as possibly acknowledged when the call
-  /// began. Objects that the archive already has are verified instead of copied. The log may be in use
-  /// by any process, and is neither locked nor modified. The next backup resumes an interrupted one.
+  /// began. It verifies the archived objects that it needs instead of copying them. The log may be in
+  /// use by any process, and is neither locked nor modified. The next backup resumes an interrupted one.
   ///
   /// - Parameters:
   ///   - path: The data directory.
@@ -95,6 +95,9 @@ package final class BackupJob {
     (self.directory, self.archive) = (directory, archive)
     (self.retention, self.progress) = (retention, progress)
   }
+
+  /// A corrupt object that the backup has found, and does not need.
+  package var corruption: ArchiveError? { writer?.corruption }
 
   package func run() throws -> Backup {
     for _ in 1..<Self.attemptsMax where try directory.isLocked() {

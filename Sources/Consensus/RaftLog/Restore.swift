@@ -95,6 +95,18 @@ public struct Restore: Sendable {
     throws(ArchiveError) -> ArchiveObject
   {
     if let base = catalog.base(for: index, skipsTrimmedEntries: skipsTrimmedEntries) {
+      // Unlike another snapshot, a later start gives another result.
+      if base.kind == .start, !skipsTrimmedEntries,
+        let object = cause?.object
+          ?? catalog.objects.first(where: { $0.kind == .entries && $0.size == 0 }),
+        !catalog.missingEntries(in: object.indices.clamped(to: 0..<base.indices.lowerBound)).isEmpty
+      {
+        throw ArchiveError(
+          cause?.code ?? .corrupt,
+          "cannot restore the trimmed entries through \(base.previous.index): "
+            + "\(cause?.message ?? "\(object.name) is empty"); omit them with --skip-trimmed, and "
+            + "read the intact ones with `walinspect dump`", object: object)
+      }
       guard let time, base.kind == .start, base.last.index == index
       else { return base }
       let reason =

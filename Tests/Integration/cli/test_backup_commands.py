@@ -153,6 +153,18 @@ def test_restore_to_a_time_undoes_a_later_trim(source):
     assert Log("restored").read("--json").records == expected
 
 
+@pytest.mark.parametrize("size", [0, 50])
+def test_corrupt_trimmed_entries_are_omitted_only_on_request(source, size):
+    raftlog("trim", "--data", source, "--through", 7)
+    backup(source)
+    first = entry_objects()[0]
+    os.truncate(first, size)
+    assert "--skip-trimmed" in restore(status=Exit.CORRUPT).stderr
+    assert first.name in backup(source).stderr or size == 0
+    restore("--skip-trimmed")
+    assert Log("restored").read().stdout == source.read().stdout
+
+
 def test_trim_of_a_copy_takes_nothing_from_the_original(source):
     shutil.copytree(source.path, "copy")
     raftlog("trim", "--data", "copy", "--through", 8)

@@ -87,6 +87,10 @@ struct BackupCommand: RaftlogCommand {
     if backup.time > .epoch { try StandardOutput.line("The last entry is from \(backup.time).") }
     if age != nil { try StandardOutput.line("Pruned \(backup.pruned.summary).") }
     for line in backup.catalog.summary { try StandardOutput.line(line) }
+    try StandardOutput.line("To check the earlier points too, run `walinspect verify`.")
+    if let corruption = job.corruption {
+      StandardError.line("warning: \(corruption); this backup does not need it")
+    }
     if isNew, !directory.belongsToRoot { warnIfOwnedByRoot(archive.store.location) }
     return .clean
   }
