@@ -186,10 +186,20 @@ import Testing
     for line in ["XADD s 9000000 f v", "XADD s * f v", "XRETENTION SET s MAXAGE 5"] {
       _ = shell.run(line)
     }
-    #expect(shell.keyspace.nextDeadline == 6000 && shell.run("XLEN s") == ":2")
-    shell.time = 6000
-    _ = try shell.apply([])
-    #expect(shell.run("XLEN s") == ":0")
+    while let deadline = shell.keyspace.nextDeadline, deadline < 9000 {
+      shell.time = UInt64(deadline)
+      #expect(shell.run("XLEN s") == (deadline < 6000 ? ":2" : ":0"))
+    }
+    #expect(shell.time == 6000)
+  }
+
+  @Test mutating func slowClockThatIsCorrectedInStepsTrimsNothing() {
+    _ = shell.run("XRETENTION SET s MKSTREAM MAXAGE 3600")
+    for hour: UInt64 in [100, 92, 95, 98, 100] {
+      shell.time = hour * 3_600_000
+      _ = shell.run("XADD s * f v")
+    }
+    #expect(shell.run("XLEN s") == ":5")
   }
 
   @Test mutating func recordWithAReusedIDDoesNotInheritAnAge() {

@@ -67,21 +67,23 @@ extension RecordStream {
     let idMin = max(policy.idMin ?? .min, StreamID(timeMin, 0))
     let (lengthMax, bytesMax) = (policy.lengthMax ?? .max, policy.bytesMax ?? .max)
     trim(&usage) { oldest, count, bytes in oldest < idMin || count > lengthMax || bytes > bytesMax }
-    trimDeadline = 0
+    let delay = max(now - exchange(&trimDeadline, with: 0) - 1000, 0)
     if lastID.milliseconds <= now { ageMark = nil }
     if let age, let (id, time) = ageMark.take(), lastID.milliseconds > now + age {
+      // Only a second after the deadline counts, because the rest may be a step of the clock.
+      let time = min(time, now - delay) + delay
       let isDue = now - time >= age
       if isDue { trim(&usage) { oldest, _, _ in oldest <= id } }
       if records.count > 0 {
-        ageMark = isDue ? (lastID, now) : (min(id, lastID), min(time, now))
+        ageMark = isDue ? (lastID, now) : (min(id, lastID), time)
       }
     }
     guard let age, let first = records.first?.id.milliseconds else { return }
-    let oldest = min(first, ageMark.map { UInt64($0.time) } ?? .max)
-    guard oldest < Int64.max / 2 else { return }
+    guard ageMark != nil || first < Int64.max / 2 else { return }
+    let next = ageMark == nil ? Int64(first) + age : now + 1
     // Round up, so that an idle cluster trims many records with each entry.
     let interval = min(max(age / 64, 100), 60_000)
-    trimDeadline = (Int64(oldest) + age + interval - 1) / interval * interval
+    trimDeadline = (next + interval - 1) / interval * interval
   }
 }
 
