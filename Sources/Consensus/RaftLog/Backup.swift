@@ -123,6 +123,7 @@ package final class BackupJob {
         "entry \(last) of \(directory.path) is not from the cluster's leader; unless that has just "
           + "changed, the directory is a copy. Back up the directory of a running member")
     }
+    writer.firstIndex = source.firstIndex
     try writer.follow(source.epochs, through: last, entry: source.entry)
     if !abandoned.isEmpty {
       try writer.putLinks()
@@ -149,14 +150,17 @@ package final class BackupJob {
     // A log that has trimmed all entries has no time, but the archive may know an earlier one.
     let archived = writer.catalog.objects.last { $0.kind == .entries && $0.last.index <= last }
     let latest = time > .epoch ? time : archived?.times.lowerBound ?? time
-    let limit = retention.map { latest - max($0, .zero) }
     let first = source.isCluster ? LogIndex.max : source.firstIndex
+    func prune() throws {
+      guard let age = retention.map({ max($0, .zero) }) else { return }
+      try writer.prune(before: latest - age, horizon: latest + age, keeping: first)
+    }
     var damage: String?
     do {
       damage = try copy(source)
-    } catch let error as ArchiveError where error.code == .unreachable && limit != nil {
+    } catch let error as ArchiveError where error.code == .unreachable && retention != nil {
       // The store may be full.
-      guard (try? writer.prune(before: limit!, keeping: first)) != nil else { throw error }
+      guard (try? prune()) != nil else { throw error }
       damage = try copy(source)
     }
     var problems = source.problems + [damage, missingWrites(of: source)].compactMap(\.self)
@@ -180,7 +184,7 @@ package final class BackupJob {
         "the backup of \(directory.path) through \(end) is incomplete: "
           + problems.joined(separator: ". Also, ") + ". Newest restore point: \(point)")
     }
-    if let limit { try writer.prune(before: limit, keeping: first) }
+    try prune()
     if let fork = writer.fork {
       throw ArchiveError(.forked, "backed up through \(end), but \(fork)")
     }
@@ -236,7 +240,7 @@ package final class BackupJob {
     if !source.isCluster { writer.trimmedIndex = source.boundary.index }
     try writer.putLinks()
     while true {
-      let plan = writer.plan(from: source.firstIndex, base: base, fillsGaps: true) { _ in true }
+      let plan = writer.plan(base: base, fillsGaps: true) { _ in true }
       // The sizes of entries are unknown, so assume that they are equal.
       let total = plan.entries.reduce(Double(plan.addsBase ? base.size : 0)) {
         $0 + Double($1.count) * source.averageEntryBytes

@@ -45,7 +45,8 @@ extension Archive {
     if let after, after <= before {
       throw failure(
         "entry \(after) is later, but entry \(before) is not, because a clock was corrected; choose "
-          + "an index from \(after - 1) to \(before)", near: after - 1)
+          + "an index from \(after - 1) to \(before)",
+        near: catalog.base(for: after - 1) == nil ? before : after - 1)
     }
     guard after == before + 1 else {
       throw failure(

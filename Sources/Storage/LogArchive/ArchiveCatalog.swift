@@ -169,12 +169,14 @@ public struct ArchiveCatalog: Sendable {
   }
 
   /// Returns the newest base through `index` that holds nothing later than `time`, and has only
-  /// such objects before it. It serves all restore points from that time on, and the entries from
-  /// `first`.
-  func oldestNeededBase(at time: LogTime, through index: LogIndex, keeping first: LogIndex)
-    -> ArchiveObject?
-  {
-    let limit = objects.lazy.filter { $0.kind != .start && $0.times.upperBound > time }
+  /// such objects between `kept` and itself. It serves all later restore points from that time on,
+  /// and the entries from `first`.
+  func oldestNeededBase(
+    at time: LogTime, after kept: LogIndex?, through index: LogIndex, keeping first: LogIndex
+  ) -> ArchiveObject? {
+    let start = kept.map { $0 + 1 } ?? 0
+    let limit = objects.lazy
+      .filter { $0.kind != .start && $0.times.upperBound > time && $0.last.index >= start }
       .reduce(index) { min($0, $1.isBase ? $1.last.index : $1.previous.index) }
     // A later entry proves that a trim is old. A full store may lack it, so the backup's time counts.
     let dated = objects.last { $0.kind == .entries && $0.times.lowerBound <= time }?.previous.index

@@ -33,6 +33,8 @@ package struct ArchiveWriter {
   package private(set) var added = ArchiveChange(), deleted = ArchiveChange()
   /// The last entry that a standalone log has trimmed.
   package var trimmedIndex: LogIndex = 0
+  /// The first entry that the log can supply.
+  package var firstIndex: LogIndex = 1
   private var epochs: [Epoch] = []
   private var lastIndex: LogIndex = 0
   private var unsentLinks: [ArchiveObject] = []
@@ -199,15 +201,14 @@ package struct ArchiveWriter {
       last: LogPosition(term: boundary.term, index: last), times: time...time)
   }
 
-  /// Plans the uploads from a log that starts at `firstIndex`.
+  /// Plans the uploads from the log.
   ///
   /// - Parameters:
-  ///   - firstIndex: The first entry that the log can supply.
   ///   - base: The log's own base, if it is readable.
   ///   - fillsGaps: Whether to include the entries that only older restore points need.
   ///   - replaces: Whether `base` is worth its upload although this archived one would do.
   package func plan(
-    from firstIndex: LogIndex, base: ArchiveObject?, fillsGaps: Bool,
+    base: ArchiveObject?, fillsGaps: Bool,
     replaces: (ArchiveObject) -> Bool
   ) -> Plan {
     func isUsable(_ base: ArchiveObject) -> Bool {
@@ -233,8 +234,8 @@ package struct ArchiveWriter {
       addsBase: added != nil, isComplete: archived != nil || added != nil)
   }
 
-  /// Returns the entries between restore points that a log from `firstIndex` can still supply.
-  package func fillableGaps(from firstIndex: LogIndex) -> [Range<LogIndex>] {
+  /// The entries between restore points that the log can still supply.
+  package var fillableGaps: [Range<LogIndex>] {
     let points = catalog.restorePoints
     guard let first = points.first, let last = points.last else { return [] }
     return catalog.missingEntries(in: first.lowerBound + 1..<last.upperBound + 1)
@@ -389,10 +390,13 @@ package struct ArchiveWriter {
   /// The entries from `first` are kept. So are duplicates, because two pruners could each delete the
   /// other's copy.
   ///
+  /// An object after `horizon` was dated by another clock than today's, and either may be wrong. It is
+  /// kept with everything before it, and does not stop later objects from expiring.
+  ///
   /// - Returns: Whether it stopped at `countMax` objects.
   @discardableResult
   package mutating func prune(
-    before time: LogTime, keeping first: LogIndex = .max, countMax: Int = .max
+    before time: LogTime, horizon: LogTime, keeping first: LogIndex = .max, countMax: Int = .max
   ) throws(ArchiveError)
     -> Bool
   {
@@ -401,8 +405,20 @@ package struct ArchiveWriter {
     }
     // Objects can have been damaged since they were stored.
     intact = (RangeSet(), [])
-    while let base = catalog.oldestNeededBase(at: time, through: lastIndex, keeping: first) {
-      let expired = expiredPositions(before: base, at: time)
+    let kept = catalog.objects.last {
+      $0.kind != .start && $0.times.upperBound > horizon && $0.last.index <= lastIndex
+    }?.last.index
+    while let base = catalog.oldestNeededBase(
+      at: time, after: kept, through: lastIndex, keeping: first)
+    {
+      let expired = expiredPositions(before: base, at: time).filter { position in
+        guard let kept else { return true }
+        let object = catalog.listing.objects[position]
+        // The next upload would fill a gap that the log can supply.
+        return object.kind == .entries
+          ? object.previous.index >= kept && object.last.index < firstIndex
+          : object.last.index > kept
+      }
       guard let first = expired.first else { break }
       // Entries without a base are of no use for a restore. A fork can keep an older base, though.
       let replacesBase = catalog.listing.objects[first].isBase || base != catalog.bases.first

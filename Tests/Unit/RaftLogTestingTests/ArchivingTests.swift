@@ -95,6 +95,20 @@ import Testing
     }
   }
 
+  @Test func followersUploadTheBacklogThatTheLeaderLacks() async throws {
+    let cluster = try cluster { if $0.id == 3 { $0.archive?.unarchivedBytesMax = 50_000 } }
+    let (archived, old) = (try await commit(cluster), try cluster.leader())
+    if old != 3 { try await cluster.run { try await cluster[old].transferLeadership(to: 3) } }
+    store.isAvailable = false
+    try await writeAndSnapshot(cluster, rounds: 6)
+    store.isAvailable = true
+    cluster.advance(by: .seconds(2))
+    #expect(try restorePoints.count == 2)
+    cluster.advance(by: .seconds(12))
+    #expect(try await restorePoints == [0...commit(cluster)])
+    for node in cluster.nodes { #expect(try await cluster.status(of: node).compacted > archived) }
+  }
+
   @Test func backlogAboveTheLimitIsCompactedAndLeavesAGap() async throws {
     let cluster = try cluster(nodes: 1) { $0.archive?.unarchivedBytesMax = 50_000 }
     let archived = try await commit(cluster)

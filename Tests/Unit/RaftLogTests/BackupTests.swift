@@ -185,8 +185,15 @@ import Testing
   @Test(arguments: [(19, 0), (25, 0), (35, 2), (55, 3), (99, 5)] as [(UInt64, LogIndex)])
   func pruningStopsAtTheFirstEntryWithinTheRetention(limit: UInt64, first: LogIndex) throws {
     var writer = try write([[10], [20], [50], [30], [60]])
-    try writer.prune(before: LogTime(milliseconds: limit))
+    try writer.prune(before: LogTime(milliseconds: limit), horizon: .max)
     #expect(try Archive(store: store).catalog().restorePoints == [first...5])
+  }
+
+  @Test func entryInTheFutureKeepsOnlyTheDataBeforeIt() throws {
+    var writer = try write([[10], [9000], [20], [30], [40], [50], [60]])
+    writer.firstIndex = 7
+    try writer.prune(before: LogTime(milliseconds: 55), horizon: LogTime(milliseconds: 65))
+    #expect(try Archive(store: store).catalog().restorePoints == [0...2, 5...7])
   }
 
   @Test func renamedObjectIsIgnored() throws {

@@ -65,7 +65,6 @@ final class ArchiveLane: @unchecked Sendable {
   private let batchCache = BatchIndexCache(bytesMax: 0)
   /// The latest listing with this node's later changes. It is `nil` until a listing succeeds.
   private var writer: ArchiveWriter!
-  private var firstIndex: LogIndex = 1
   /// The planned base, which stays open because the node may replace it before its upload.
   private var planned: (base: ArchiveObject, SnapshotContent?)?
   private var pruning = Result<Bool, any Error>.success(false)
@@ -83,22 +82,25 @@ final class ArchiveLane: @unchecked Sendable {
     if case .failure(let error) = pruning { problem = problem ?? "cannot prune: \(error)" }
     return Report(
       points: writer.catalog.restorePoints, problem: problem,
-      firstInGap: writer.fillableGaps(from: firstIndex).first?.lowerBound,
+      firstInGap: writer.fillableGaps.first?.lowerBound,
       isForked: writer.fork != nil,
       hasExpiredObjects: (try? pruning.get()) == true, base: writer.catalog.newestBase)
   }
+
+  var fillableGaps: [Range<LogIndex>] { writer.fillableGaps }
 
   // MARK: Planning
 
   /// Finds the log's history, in a new listing if `lists` is set.
   func begin(_ log: Source, lists: Bool) throws {
-    (firstIndex, planned) = (log.firstIndex, nil)
+    planned = nil
     if lists {
       (writer, pruning) = (nil, .success(false))
       writer = try ArchiveWriter(Archive(store: store), group: group, isCluster: true)
     } else {
       try writer.checkNewestObjects()
     }
+    writer.firstIndex = log.firstIndex
     try writer.follow(log.epochs, through: log.committed) { [directory] in
       try? LogView(StableScan(directory))?.entry(at: $0)
     }
@@ -114,7 +116,9 @@ final class ArchiveLane: @unchecked Sendable {
       limit.milliseconds -= limit.milliseconds % UInt64(retention / .milliseconds(8) + 1)
     }
     let before = writer.deleted
-    pruning = Result { try writer.prune(before: limit, countMax: Self.deletionsMax) }
+    pruning = Result {
+      try writer.prune(before: limit, horizon: time + retention, countMax: Self.deletionsMax)
+    }
     guard writer.deleted != before else { return }
     reporter.pruned(
       objects: writer.deleted.count - before.count, bytes: writer.deleted.bytes - before.bytes,
@@ -128,7 +132,7 @@ final class ArchiveLane: @unchecked Sendable {
     // A damaged snapshot must not stop the entries. The scrubber has it replaced.
     let opened = Result { try open(log.snapshot) }
     let (base, needsPruning) = (try? opened.get().base, wasFull && retention != nil)
-    let plan = writer.plan(from: log.firstIndex, base: base, fillsGaps: false) {
+    let plan = writer.plan(base: base, fillsGaps: false) {
       addsDueBase && (needsPruning || isDue(base!, after: $0, of: log))
     }
     guard plan.isComplete else {
@@ -136,7 +140,7 @@ final class ArchiveLane: @unchecked Sendable {
       throw Failure.unusableSnapshot("the node has compacted entries that its snapshot needs")
     }
     guard plan.addsBase, let retained = base?.indices else {
-      return (plan.entries + writer.fillableGaps(from: firstIndex)).map(Step.entries)
+      return (plan.entries + writer.fillableGaps).map(Step.entries)
     }
     planned = try opened.get()
     func entries(in range: Range<LogIndex>) -> [Step] {
@@ -149,7 +153,7 @@ final class ArchiveLane: @unchecked Sendable {
         + entries(in: 0..<retained.lowerBound)
     }
     // A base that the entries can do without comes last, so that its failure does not stop them.
-    let isOptional = writer.plan(from: log.firstIndex, base: nil, fillsGaps: false) { _ in false }
+    let isOptional = writer.plan(base: nil, fillsGaps: false) { _ in false }
       .isComplete
     let split = isOptional ? LogIndex.max : end
     return entries(in: 0..<split) + [.base(log.snapshot)] + entries(in: split..<LogIndex.max)

@@ -11,8 +11,9 @@ import RaftNode
 /// The leader works in rounds. A round plans the uploads that make the commit index a restore
 /// point, performs them in order and ends at the first failure. The first round of a term, the
 /// round after a failure and a periodic round first list the store and prune it. Other nodes
-/// only list the store, to learn which entries they may compact, and to check that the leader uploads
-/// to the same store. A stopping node runs a last round unless it follows a leader.
+/// list the store, to learn which entries they may compact, and to check that the leader uploads to
+/// the same store. They upload only the gaps that the leader leaves, because it lacks the entries. A
+/// stopping node runs a last round unless it follows a leader.
 ///
 /// Invariants:
 /// - At most one job is on the archive lane, and nothing else in the node waits for that lane.
@@ -20,7 +21,8 @@ import RaftNode
 /// - All mutable state is confined to the event loop.
 final class Archiver: @unchecked Sendable {
   private struct Round {
-    let term: Term
+    /// The term in which the node leads, or `nil` if a follower fills gaps.
+    let term: Term?
     let start: Duration
     let committed: LogIndex
     var steps = Deque<ArchiveLane.Step>()
@@ -59,6 +61,8 @@ final class Archiver: @unchecked Sendable {
   private var caughtUpTime = Duration.zero
   /// An earlier commit index of a follower, and the time by which it should be a restore point.
   private var expected: (index: LogIndex, deadline: Duration)?
+  /// The first entry of a gap that this follower can fill, and how long it leaves that to the leader.
+  private var gap: (index: LogIndex, deadline: Duration)?
 
   private let options: ArchiveOptions
   private let lane: ArchiveLane
@@ -150,7 +154,8 @@ final class Archiver: @unchecked Sendable {
       if member.node.applied >= shutdown.index { beginRound(member, lists: listing == nil) }
     } else if member.node.roleKind != .leader {
       let isCheckDue = expected.map { $0.deadline <= host.now } ?? true
-      guard isCheckDue || status.error != nil || member.node.holdsEndedSegment && hasWaited(member)
+      let holdsEntries = member.node.holdsEndedSegment || gap != nil
+      guard isCheckDue || status.error != nil || holdsEntries && hasWaited(member)
       else { return }
       survey(member)
     } else if member.node.coreTerms.term(at: member.node.applied) == member.node.term {
@@ -194,7 +199,8 @@ final class Archiver: @unchecked Sendable {
     let due = expected.flatMap { $0.deadline <= host.now ? $0.index : nil }
     run { [lane, log = source(member)] in
       try lane.begin(log, lists: true)
-    } then: { [self] _, member in
+      return log.epochs.epochs.isEmpty || lane.report.isForked ? [] : lane.fillableGaps
+    } then: { [self] (gaps: [Range<LogIndex>], member) in
       // A node that lags by many terms cannot relate its log to the archive. The leader can.
       report = nil
       if let due, status.restorePoints?.upperBound ?? 0 < due {
@@ -204,7 +210,12 @@ final class Archiver: @unchecked Sendable {
         let allowance = listingInterval + options.interval + Self.uploadAllowance
         expected = (member.applyScheduler.target, host.now + allowance)
       }
-      succeed()
+      if gap?.index != gaps.first?.lowerBound {
+        gap = gaps.first.map { ($0.lowerBound, host.now + options.interval + Self.uploadAllowance) }
+      }
+      guard let gap, gap.deadline <= host.now else { return succeed() }
+      let steps = Deque(gaps.map(ArchiveLane.Step.entries))
+      advance(Round(term: nil, start: host.now, committed: .max, steps: steps), member)
     }
   }
 
@@ -224,10 +235,11 @@ final class Archiver: @unchecked Sendable {
     } then: { [self] steps, member in
       // Notice soon when the operator has resolved a fork.
       let interval = report?.isForked == true ? Self.retryDelayMax : listingInterval
-      if lists { listing = (round.term, host.now + min(interval, listingInterval)) }
+      if lists { listing = (round.term!, host.now + min(interval, listingInterval)) }
       // Pruning needs new bases, however little the log grows.
       if lists, let retention = options.retention, let base = report?.base,
-        base.replacedAt <= log.time - retention / 4, member.node.snapshotIndex ?? 0 <= base.index,
+        base.replacedAt <= log.time - retention / 4 || base.replacedAt > log.time + retention,
+        member.node.snapshotIndex ?? 0 <= base.index,
         member.node.takesSnapshots, shutdown == nil
       {
         member.snapshots.takeAutomaticSnapshot()
@@ -246,7 +258,9 @@ final class Archiver: @unchecked Sendable {
     if let last = status.restorePoints?.upperBound, last >= round.committed {
       caughtUpTime = max(caughtUpTime, round.start)
     }
-    guard isLeading(round, member) || shutdown != nil else { return abandonRound() }
+    guard round.term == nil || isLeading(round, member) || shutdown != nil else {
+      return abandonRound()
+    }
     var rest = round
     switch rest.steps.popFirst() {
     case .entries(let range): upload(range, before: rest, member)
@@ -290,7 +304,7 @@ final class Archiver: @unchecked Sendable {
     (status.restorePoints, status.gapCount) = (report.points.last, max(0, report.points.count - 1))
     // The points after this node's entries may turn out to be the other side of a fork.
     let archived = min(status.restorePoints?.upperBound ?? 0, member.node.applied)
-    let firstInGap = member.node.roleKind == .leader ? report.firstInGap : nil
+    let firstInGap = member.node.roleKind == .leader || !report.isForked ? report.firstInGap : nil
     var first = min(archived + 1, firstInGap ?? .max)
     // After an overrun, hold the entries of the next base, or a slow store would never get one.
     if first < member.node.firstIndex { first = max(first, nextUpload) }

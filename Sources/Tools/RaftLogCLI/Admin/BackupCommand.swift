@@ -127,6 +127,10 @@ extension Archive {
   /// Creates an archive, unless it would be lost together with a data directory.
   init(url: String, outside dataDirectory: String) throws(ArchiveError) {
     try self.init(url: url)
+    if let name = url.split(separator: "/").last, ArchiveHistory("\(name).0") != nil {
+      throw ArchiveError(
+        .invalidLocation, "\(store.location) is part of an archive; omit its last component")
+    }
     guard store is DirectoryArchiveStore else { return }
     // Resolving links accesses the archive's file system, which must not keep a node from starting.
     let isInside = Atomic(false)
