@@ -98,6 +98,8 @@ package final class BackupJob {
 
   /// A corrupt object that the backup has found, and does not need.
   package var corruption: ArchiveError? { writer?.corruption }
+  /// What the backup has deleted, even if it has failed.
+  package var pruned: ArchiveChange { writer?.deleted ?? ArchiveChange() }
 
   package func run() throws -> Backup {
     for _ in 1..<Self.attemptsMax where try directory.isLocked() {

@@ -61,6 +61,7 @@ struct BackupCommand: RaftlogCommand {
 
   func validate() throws {
     try at.map(ConnectionOptions.validate)
+    if to == "-" { throw ValidationError("--to must be a directory or a URL, not a stream.") }
     if abandon.contains(where: { ArchiveHistory($0) == nil }) {
       throw ValidationError("--abandon must be an ID that `walinspect ls` shows for the archive.")
     }
@@ -78,9 +79,12 @@ struct BackupCommand: RaftlogCommand {
     job.abandoned = abandon.compactMap { ArchiveHistory($0) }
     if let at { try confirmCommit(of: job, with: AdminClient(at: at, credentials)) }
     let isNew = (try? POSIXDirectory(path: archive.store.location)) == nil
-    defer { progress.clear() }
-    let backup = try job.run()
+    let result = Result(catching: job.run)
     progress.clear()
+    if case .failure = result, job.pruned.count > 0 {
+      try StandardOutput.line("Pruned \(job.pruned.summary).")
+    }
+    let backup = try result.get()
     try StandardOutput.line(
       "Backed up \(backup.catalog.history.label) through index \(backup.lastIndex): "
         + "added \(backup.added.summary).")
@@ -89,7 +93,7 @@ struct BackupCommand: RaftlogCommand {
     for line in backup.catalog.summary { try StandardOutput.line(line) }
     try StandardOutput.line("To check the earlier points too, run `walinspect verify`.")
     if let corruption = job.corruption {
-      StandardError.line("warning: \(corruption); this backup does not need it")
+      StandardError.line("warning: \(corruption); the backup could not replace it")
     }
     if isNew, !directory.belongsToRoot { warnIfOwnedByRoot(archive.store.location) }
     return .clean
