@@ -278,7 +278,8 @@ final class BackupRun: @unchecked Sendable {
   private func checkIdleForks() throws {
     guard plan.archives, plan.retention != nil, sites.count > 1 else { return }
     for site in sites { try site.heal() }
-    advance(by: .seconds(3))
+    // The clusters run in turns, and each needs a turn after the uploads of the others.
+    for _ in 0..<12 { advance(by: .milliseconds(250)) }
     if try oracle.tools.archive.catalogs().count < sites.count { oracle.fail("a fork is hidden") }
   }
 
