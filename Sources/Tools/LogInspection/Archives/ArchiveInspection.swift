@@ -13,7 +13,7 @@ struct ArchiveInspection {
     let files = (try? CommandEnvironment.directory(options.path).list()) ?? []
     guard
       files.isEmpty && options.path.contains("://")
-        || files.contains(where: { $0.kind == .directory && ArchiveHistory.isDirectory($0.name) })
+        || files.contains(where: { !$0.isRegular && ArchiveHistory.isDirectory($0.name) })
           && !files.contains(where: { ManifestHeader.names.contains($0.name) })
     else { return nil }
     archive = try Archive(url: options.path)
