@@ -267,6 +267,31 @@ def test_cluster_without_inodes_says_so_and_serves_reads(network):
     wait_for_space(network[1])
 
 
+def test_leader_serves_reads_while_no_follower_can_store_its_last_entry(network):
+    network.create(volume_bytes=32 * MIB)
+    leader = network.start().leader()
+    leader.call("SET", "old", "value")
+    followers = [node for node in network if node is not leader]
+    for node in followers:
+        network.wait_until((node.log.path / "headroom").exists, "the headroom")
+    for node in followers:
+        # With a second link, releasing the headroom frees nothing.
+        os.link(node.log.path / "headroom", node.volume / "link")
+        with open(node.volume / "ballast", "wb", buffering=0) as ballast:
+            with contextlib.suppress(OSError):
+                while True:
+                    ballast.write(bytes(MIB))
+    with pytest.raises(redis.ResponseError):
+        delete_nothing(leader, 20 * MIB)
+    assert int(leader.status()["commit"]) < int(leader.status()["last"])
+    with pytest.raises(redis.ResponseError, match="MISCONF"):
+        leader.call("SET", "new", "value")
+    assert leader.call("GET", "old") == "value" and leader.status()["ready"] == "yes"
+    for node in followers:
+        (node.volume / "ballast").unlink()
+    wait_for_space(leader)
+
+
 def test_padding_between_compressed_records_is_not_live_data(cluster):
     node = cluster.start("--log-max", 32 * MIB, size=1)[1]
 
@@ -420,12 +445,20 @@ def test_follower_repacks_the_retained_entries_that_follow_a_snapshot(network, q
     network.wait_until(lambda: follower.try_call("XLEN", "s") == 9001, "the follower catches up")
 
 
-def test_node_joins_through_a_log_that_exceeds_its_quota(cluster):
+@pytest.mark.parametrize("has_leader_joined", [False, True])
+def test_node_joins_through_a_log_that_exceeds_its_quota(cluster, has_leader_joined):
+    def join(*options):
+        new = Node(cluster, len(cluster.nodes) + 1)
+        new.start("--join", leader.peer_address, *options, peers=[new])
+        cluster.nodes.append(new)
+        raftlog("members", "add", new.member, "--at", leader.client_address)
+        return new
+
     leader = cluster.start(size=1)[1]
+    if has_leader_joined:
+        leader = join()
+        raftlog("members", "remove", 1, "--at", cluster[1].client_address)
+        wait_for_space(leader)
     delete_nothing(leader, 30 * MIB)
     leader.call("SET", "key", "value")
-    new = Node(cluster, 2)
-    new.start("--join", leader.peer_address, "--log-max", 16 * MIB, peers=[new])
-    cluster.nodes.append(new)
-    raftlog("members", "add", new.member, "--at", leader.client_address)
-    assert new.call("GET", "key") == "value"
+    assert join("--log-max", 16 * MIB).call("GET", "key") == "value"

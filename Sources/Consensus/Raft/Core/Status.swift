@@ -218,6 +218,14 @@ extension RaftCore {
     }
   }
 
+  /// Whether new entries may have to wait for space on this node or, if it leads, on a quorum.
+  package var isOutOfSpace: Bool {
+    switch role {
+    case .leader(let leader): !server.hasSpace || leader.isQuorumOutOfSpace(server)
+    default: !server.hasSpace
+    }
+  }
+
   /// Whether this node is a leader whose requests will have to wait unless it moves retained data.
   package var needsCleaning: Bool {
     switch role {

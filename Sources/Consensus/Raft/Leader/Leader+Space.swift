@@ -60,6 +60,11 @@ extension Leader {
         && !hasQuorum(server) { !$0.isFull && !$0.needsCleaning }
   }
 
+  /// Returns whether every reachable quorum has a member with no space left for the last entries.
+  func isQuorumOutOfSpace(_ server: borrowing ServerState) -> Bool {
+    !hasQuorum(server) { !$0.isFull || $0.freeBytes > 0 } && hasQuorum(server) { _ in true }
+  }
+
   /// Returns whether the reachable voters whose reports satisfy `condition` form a quorum.
   private func hasQuorum(_ server: borrowing ServerState, _ condition: (SpaceReport) -> Bool)
     -> Bool

@@ -475,8 +475,8 @@ extension Node {
     if let poison = engine.poison { return .storage(poison.message) }
     return hasSyncFailed ? .storage("failed to sync a snapshot or a received segment") : nil
   }
-  /// Whether the node has writes that failed for lack of space and is retrying them.
-  package var isOutOfSpace: Bool { diskFull != nil }
+  /// See `RaftCore.isOutOfSpace`.
+  package var isOutOfSpace: Bool { core.isOutOfSpace }
   /// Whether snapshots are automatic, and the last one has not failed.
   package var takesSnapshots: Bool { schedule.policy.isAutomatic && !schedule.hasFailed }
   /// Whether a snapshot of the local state machine is in progress.

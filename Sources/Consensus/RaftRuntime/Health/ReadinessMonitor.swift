@@ -159,7 +159,7 @@ final class ReadinessMonitor: @unchecked Sendable {
     reader.observe(host.progress(of: .reader), at: clock)
     stateMachine.observe(host.progress(of: .stateMachine).map { $0 &+ applier.steps }, at: clock)
     applied.observe(appliedIndex, at: clock)
-    // A node with a full disk keeps entries that it cannot write, and rejects writes by itself.
+    // A node keeps the entries that do not fit, and rejects writes by itself. It still serves reads.
     let awaitsCommit = isCurrent && status.commit < status.last.index && !member.node.isOutOfSpace
     commit.observe(awaitsCommit ? status.commit : nil, at: clock)
 
