@@ -41,6 +41,21 @@ def mount(source, target, type="", flags=0, options=""):
     system_call("mount", source, target, type, ctypes.c_ulong(flags), options)
 
 
+def _mount_volume(path, free_bytes, inodes):
+    """Mounts a tmpfs, or with RAFTLOG_EXT4=1 an ext4 image that has as much free space."""
+    if not os.environ.get("RAFTLOG_EXT4"):
+        options = f"size={free_bytes},nr_inodes={inodes},mode=755"
+        return mount("volume", path, "tmpfs", options=options)
+    image = path.with_suffix(".image")
+    with image.open("wb") as file:
+        file.truncate(free_bytes * 9 // 8 + (16 << 20))
+    owner = f"root_owner={os.getuid()}:{os.getgid()}"
+    run_as_root("mkfs.ext4", "-q", "-b4096", "-m0", f"-N{inodes}", "-E", owner, image)
+    run_as_root("mount", "-o", "loop", image, path)
+    with (path / "excess").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(path).free - free_bytes)
+
+
 def _ip(*commands, **options):
     run_as_root("ip", "-batch", "-", input="\n".join(commands) + "\n", **options)
 
@@ -110,8 +125,8 @@ class NetworkCluster(Cluster, contextlib.AbstractContextManager):
         kill_children()
         self._cleanup.close()
 
-    def create(self, size=3, volume_bytes=None, memory_bytes=None, inodes=100_000):
-        """Creates the hosts without starting the nodes. `volume_bytes` gives each one a tmpfs."""
+    def create(self, size=3, volume_bytes=None, memory_bytes=None, inodes=10_000):
+        """Creates the hosts without starting the nodes. `volume_bytes` gives each one a volume."""
         assert not self.nodes, "the hosts already exist"
         original = self._open("/proc/thread-self/ns/net")
         try:
@@ -130,8 +145,7 @@ class NetworkCluster(Cluster, contextlib.AbstractContextManager):
             devices[id] = self._connect(node, clients)
             node.memory_bytes = memory_bytes
             if volume_bytes:
-                options = f"size={volume_bytes},nr_inodes={inodes},mode=755"
-                mount("volume", node.volume, "tmpfs", options=options)
+                _mount_volume(node.volume, volume_bytes, inodes)
                 self._cleanup.callback(system_call, "umount2", bytes(node.volume), MNT_DETACH)
             self.nodes.append(node)
         namespaces = [clients, *(node.namespace for node in self)]
