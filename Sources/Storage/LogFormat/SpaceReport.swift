@@ -18,7 +18,8 @@ package enum SpaceUse: UInt8, Sendable, CaseIterable {
   func reservedBytes(step: Int) -> Int {
     switch self {
     case .growth, .records: 8 * step
-    case .delivery: 6 * step
+    // The last request may overdraw its share by two snapshots of a step, and must leave the floor.
+    case .delivery: 6 * step + step / 4
     case .claim: 5 * step
     case .deletion, .reset: 4 * step
     case .cleaning: step
@@ -68,6 +69,14 @@ public struct SpaceReport: Hashable, Sendable {
   /// Whether there is, or will be, space for any number of deletions.
   package var acceptsDeletions: Bool {
     max(freeBytes, promisedBytes) > SpaceUse.deletion.reservedBytes(step: stepBytes)
+  }
+
+  /// Takes back what a cleaner that cannot read its records has promised. Deleting those records is
+  /// the remedy, so no deletion may take the space that the cleaner needs afterwards.
+  package mutating func assumeCleanerIsBlocked(for use: SpaceUse) {
+    guard needsCleaning else { return }
+    promisedBytes = freeBytes
+    if use == .deletion { unusedBytes = min(unusedBytes, max(freeBytes - 3 * stepBytes, 0)) }
   }
 
   /// Lends deletions half of the space for a reset. A leader does so at the start of its term, so a

@@ -86,11 +86,16 @@ def number():
 def test_records_with_generated_ids_do_not_grow_when_they_are_moved(cluster):
     node = cluster.start("--log-max", 16 * MIB, size=1)[1]
     ids = itertools.chain((f"{number()}-{number()}" for _ in range(4000)), itertools.repeat("*"))
-    fill(node, lambda: [("XADD", key, next(ids), "f", "v") for key in range(4000)])
+    count = fill(node, lambda: [("XADD", key, next(ids), "f", "v") for key in range(4000)])
     live = live_bytes(node)
-    delete_nothing(node, 8 * MIB)
-    assert node.metric("raftlog_relocated_records_total") > 4000
-    cluster.wait_until(lambda: live_bytes(node) < live + 2 * MIB, "the end of the cleaning")
+    while node.metric("raftlog_relocated_records_total") < 4000 * count:
+        delete_nothing(node, MIB // 2)
+
+    # The estimate includes garbage that shares a segment with records, which varies by pass.
+    def has_old_size():
+        return live_bytes(node) < live + 2 * MIB or delete_nothing(node, MIB // 2)
+
+    cluster.wait_until(has_old_size, "the live data has its old size")
 
 
 def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_share(network):
@@ -109,11 +114,14 @@ def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_shar
         "XGROUP SETID jobs 0 0",
         "XRETENTION SET jobs MAXLEN 999999",
         f"RAFT SESSION {session} 1 GETDEL key",
-        f"RAFT SESSION {session} 1 XGROUP DELCONSUMER jobs missing w",
     ]:
         with pytest.raises(redis.ResponseError, match="MISCONF"):
             node.call(*command.split())
     node.call(*"XAUTOCLAIM jobs 0 w 0 0 COUNT 1 JUSTID".split())
+    assert node.call("RAFT", "SESSION", session, 1, "XGROUP", "DESTROY", "jobs", 1999) == 1
+    for command in "MULTI", f"RAFT SESSION {session} 2", "XACK jobs 0 1", "XDEL jobs 1":
+        node.call(*command.split())
+    assert node.call("EXEC")[-2:] == [0, 0]
     assert node.call("DEL", "jobs") == 1
     wait_for_space(node)
 
@@ -329,6 +337,36 @@ def test_one_transaction_cannot_fill_the_margin_with_consumers(network):
     assert fill(node, lambda: reads) == 0
 
 
+def test_transaction_with_many_reads_fits_on_an_empty_disk(cluster):
+    node = cluster.start("--log-max", 32 * MIB, size=1)[1]
+    node.call("XGROUP", "CREATE", "jobs", "g", 0, "MKSTREAM")
+    for command in "MULTI", *["XREADGROUP GROUP g w STREAMS jobs >"] * 40, "SET key value":
+        node.call(*command.split())
+    assert node.call("EXEC")[-1] == "OK"
+
+
+def test_one_transaction_cannot_fill_the_margin_with_claims_and_a_reply(network):
+    network.create(1, volume_bytes=32 * MIB)
+    node = network.start(size=1)[1]
+    node.call("SET", "value", os.urandom(1_000_000))
+    node.call("XADD", "jobs", 1, "f", "v")
+    node.call("XGROUP", "CREATE", "jobs", "g", 0)
+    node.call("XREADGROUP", "GROUP", "g", "w", "STREAMS", "jobs", ">")
+    session = ("RAFT", "SESSION", node.call("RAFT", "SESSION"), 1)
+    fill(node, lambda: [("XADD", "queue", "*", "v", os.urandom(200_000))])
+    claims = [("XCLAIM", "jobs", "g", os.urandom(1000), 0, 1) for _ in range(900)]
+    with contextlib.closing(redis.Redis(node.host, node.client_port, protocol=2)) as client:
+        transaction = client.pipeline().execute_command(*session).get("value")
+        for claim in claims:
+            transaction.execute_command(*claim)
+        with pytest.raises(redis.ResponseError, match="MISCONF"):
+            transaction.execute()
+    assert fill(node, lambda: [(*c[:3], os.urandom(1000), *c[4:]) for c in claims]) > 0
+    delete_nothing(node, 8 * MIB)
+    assert node.call("DEL", "queue") == 1
+    wait_for_space(node)
+
+
 def test_records_with_short_matches_do_not_grow_when_they_are_merged(cluster):
     node = cluster.start("--log-max", 64 * MIB, size=1)[1]
     words = [os.urandom(4) for _ in range(350)]
@@ -355,18 +393,23 @@ def test_stored_errors_of_transactions_stay_within_their_share(network):
     wait_for_space(node)
 
 
-def test_restart_admits_a_deletion_after_a_corrupt_record_has_stopped_the_cleaner(network):
+def test_deleting_a_corrupt_record_frees_a_log_that_useless_deletions_have_filled(network):
     network.create(1, volume_bytes=32 * MIB)
     node = network.start(size=1)[1]
-    fill(node, lambda: [("XADD", "queue", "*", "v", os.urandom(200_000))])
+    numbers = itertools.count(1)
+    count = fill(node, lambda: [("XADD", "queue", next(numbers), "v", os.urandom(200_000))])
     node.call("RAFT", "SNAPSHOT")
+    ids = range(1, count + 1)
     overwrite(node.log.segments()[0], 100_000, bytes(100))
     for size in 20_000, 2000:
         fill(node, lambda: [("DEL", os.urandom(size))])
     node.stop()
     node.start()
-    network.wait_until(lambda: node.try_call("DEL", "queue"), "the stream is deleted")
+    network.wait_until(lambda: node.try_call("XDEL", "queue", ids[0]), "the record is deleted")
+    # Only the cleaner can free the space of the newest records.
+    network.wait_until(lambda: node.try_call("XDEL", "queue", *ids[-20:]), "a further deletion")
     wait_for_space(node)
+    assert node.call("XLEN", "queue") == len(ids) - 21
 
 
 def test_records_that_compress_only_with_deleted_ones_do_not_grow(cluster):

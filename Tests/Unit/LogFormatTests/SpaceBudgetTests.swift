@@ -134,6 +134,17 @@ import Testing
     #expect(full.admission(of: .deletion, bytes: 100) == .full)
   }
 
+  @Test(arguments: [(60.5, SpaceReport.Admission.lastResort), (61, .full)])
+  func deletionsLeaveRoomForABlockedCleaner(used: Double, expected: SpaceReport.Admission) {
+    var report = budget(live: log(live: 54, garbage: 6)) {
+      $0.overheadBytes = Int((used - 60) * Double(Self.step))
+    }.report
+    report.assumeCleanerIsBlocked(for: .deletion)
+    #expect(report.admission(of: .deletion, bytes: 100) == expected)
+    report.allowFinalDeletions(.deletion)
+    #expect(report.admission(of: .deletion, bytes: 100) == .lastResort)
+  }
+
   @Test(arguments: [(56, 1, false), (56, 50, true), (50, 50, false)])
   func fullLogIsCleanedIfItsGarbageMayBeIncompressible(count: Int, ratio: Int, cleans: Bool) {
     let budget = budget(live: Array(repeating: 0.99, count: count), compression: ratio)

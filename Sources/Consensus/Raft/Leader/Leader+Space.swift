@@ -12,7 +12,7 @@ extension Leader {
     func admission(by ledger: SpaceLedger) -> Admission? {
       var report = ledger.report
       guard report.isLimited || report.isFull else { return .accept }
-      if server.isCleanerBlocked, report.needsCleaning { report.promisedBytes = report.freeBytes }
+      if server.isCleanerBlocked { report.assumeCleanerIsBlocked(for: proposal.spaceUse) }
       if server.log.last.index < noopIndex + 8 { report.allowFinalDeletions(proposal.spaceUse) }
       let result = report.admission(
         of: proposal.spaceUse, bytes: proposal.bytes, stateBytes: proposal.stateBytes,

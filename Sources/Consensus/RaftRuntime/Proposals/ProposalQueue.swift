@@ -74,11 +74,12 @@ package final class ProposalQueue: Sendable {
     /// per batch, so conditional proposals are never merged.
     fileprivate mutating func addIfFits(_ item: inout Item?, bytesMax: Int) {
       guard let new = item.take() else { return }
+      // A batch may overdraw its share of the space, which only a quarter of a step can safely do.
       let stateBytes = options.stateBytes + new.options.stateBytes
       if new.options.fence == options.fence, new.options.kind.rawValue == options.kind.rawValue,
         new.options.spaceUse == options.spaceUse, new.options.isSpaceShort == options.isSpaceShort,
         new.options.expectedLastIndex == nil, options.expectedLastIndex == nil,
-        bytes + new.bytes + (options.isSpaceShort ? stateBytes : 0) <= bytesMax,
+        bytes + new.bytes + (options.isSpaceShort ? 4 * stateBytes : 0) <= bytesMax,
         payloads.count + new.payloads.count <= Layout.batchEntriesMax
       {
         options.stateBytes = stateBytes

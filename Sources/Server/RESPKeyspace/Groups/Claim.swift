@@ -1,10 +1,10 @@
 import RESPCodec
 
 /// The arguments that `XCLAIM` and `XAUTOCLAIM` have in common.
-struct ClaimTarget: Hashable, Sendable {
+package struct ClaimTarget: Hashable, Sendable {
   let key: [UInt8]
   let group: MemberName
-  let consumer: MemberName
+  package let consumer: MemberName
   /// The time since the last delivery from which a record can be claimed, in milliseconds.
   let idleMin: Int64
   /// Whether to reply with IDs only. Such a claim does not count as a delivery.
@@ -34,7 +34,7 @@ package struct Claim: Hashable, Sendable {
     case unix(Int64)
   }
 
-  private(set) var target: ClaimTarget
+  package private(set) var target: ClaimTarget
   package private(set) var ids: [StreamID] = []
   fileprivate var time = DeliveryTime.idle(0)
   fileprivate var deliveryCount: Int64?
@@ -76,7 +76,7 @@ package struct Claim: Hashable, Sendable {
 
 /// An `XAUTOCLAIM` command, which scans the pending records and claims the idle ones.
 package struct AutoClaim: Hashable, Sendable {
-  private(set) var target: ClaimTarget
+  package private(set) var target: ClaimTarget
   fileprivate let start: StreamID
   private(set) var count = 100
 

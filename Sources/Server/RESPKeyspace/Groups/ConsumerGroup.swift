@@ -119,6 +119,8 @@ extension Keyspace {
   /// The most records that one request delivers or claims. It bounds the memory and the time that a
   /// short command can take. It is a constant, because replicas must agree.
   package static let deliveriesMax = 16_384
+  /// The memory of a pending record.
+  package static var deliveryBytes: Int { ConsumerGroup.deliveryBytes }
 
   /// Returns whether `key` holds a stream with the group.
   func hasGroup(_ name: MemberName, in key: [UInt8]) throws(CommandError) -> Bool {

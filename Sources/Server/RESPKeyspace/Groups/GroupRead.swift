@@ -5,9 +5,6 @@ extension StreamRead {
     consumer?.acknowledges == true && sources.contains { $0.position == .undelivered }
   }
 
-  /// The size of the consumer's name in all groups.
-  package var consumerBytesMax: Int { sources.count * (consumer?.name.bytes.count ?? 0) }
-
   /// An upper bound on the memory that an `XREADGROUP` adds to the keyspace.
   package var growthBytesMax: Int {
     guard let consumer else { return 0 }

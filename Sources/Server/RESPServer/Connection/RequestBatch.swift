@@ -20,7 +20,6 @@ struct RequestBatch {
   private static let bytesMax = 256 << 10
   private static let countMax = 1024
   private static let deliveryBytesMax = 4 << 20
-  private static let storedReplyBytesMax = 1 << 20
 
   init() {}
 
@@ -50,7 +49,7 @@ struct RequestBatch {
     guard position > 0 || arguments[0].count == 10 else { return }
     let demand = Self.demand(of: arguments)
     deliveryBytes += demand.deliveryBytes
-    if position > 0, demand.returnsValues { storedReplyBytes += Self.storedReplyBytesMax }
+    if position > 0 { storedReplyBytes += demand.replyBytes(argumentBytes: 0) }
   }
 
   private static func demand(of arguments: [[UInt8]]) -> WriteDemand {
@@ -68,32 +67,38 @@ struct RequestBatch {
     }
   }
 
-  /// Returns the most that the batch adds to a snapshot, apart from the text of its arguments. No key,
+  /// Returns the most that the batch adds to a snapshot, apart from the text of new data. No key,
   /// stream or pending record has more than 32 bytes of metadata for each argument that creates it.
   func stateBytes(for use: SpaceUse) -> Int {
-    let createsNothing = use == .deletion || use == .reset || use == .claim
-    return deliveryBytes + storedReplyBytes + (createsNothing ? 0 : 32 * argumentCount)
+    switch use {
+    // A transaction cannot be divided, so too high a bound would reject it on an empty disk.
+    case .growth, .records:
+      (transactionDemand?.snapshotBytes ?? deliveryBytes) + storedReplyBytes + 32 * argumentCount
+    case .delivery, .claim: deliveryBytes + storedReplyBytes + 16 * argumentCount + memoryBytes
+    case .deletion, .reset, .cleaning: storedReplyBytes
+    }
   }
 
-  /// Returns the longest run of the first `count` requests whose writes use the disk in the same way.
-  /// It ends once its deliveries can be large. This parses the commands.
+  /// Returns the longest run of the first `count` requests whose writes use the disk in the same way,
+  /// and together add no more than one such request may. This parses the commands.
   func run(ofFirst count: Int) -> (count: Int, use: SpaceUse) {
-    var (use, stateBytes) = (SpaceUse?.none, 0)
+    var (use, totalBytes) = (SpaceUse?.none, 0)
     let run = requests[..<count].prefix { request in
       guard isWrite(request) else { return true }
-      let isInSession =
+      let (isInSession, bytes) =
         switch request {
-        case .command(let arguments): SessionRequest.matches(arguments)
-        case .exec(_, let options): options.session != nil
+        case .command(let arguments): (SessionRequest.matches(arguments), arguments.memoryBytes)
+        case .exec(_, let options): (options.session != nil, memoryBytes)
         }
       let demand = demand(of: request)
       // A transaction or a session can skip its commands.
       let isReset = demand.clears && !isInSession && transactionDemand == nil
-      let next = isReset ? .reset : demand.spaceUse(isInSession: isInSession)
-      guard use == nil || use == next && stateBytes < Self.storedReplyBytesMax else { return false }
-      use = next
-      stateBytes +=
-        demand.deliveryBytes + (isInSession && demand.returnsValues ? Self.storedReplyBytesMax : 0)
+      let next = demand.spaceUse(isInSession: isInSession, argumentBytes: bytes)
+      let nextUse = isReset ? .reset : next.use
+      totalBytes += next.snapshotBytes
+      let limit = use == .claim ? WriteDemand.claimBytesMax : WriteDemand.snapshotBytesMax
+      guard use == nil || use == nextUse && totalBytes <= limit else { return false }
+      use = nextUse
       return true
     }
     return (run.count, use ?? .deletion)
@@ -134,8 +139,8 @@ struct RequestBatch {
     argumentCount += transaction.argumentCount
     deliveryBytes += transaction.demand.deliveryBytes
     transactionDemand = transaction.demand
-    if transaction.options.session != nil, transaction.demand.returnsValues {
-      storedReplyBytes = Self.storedReplyBytesMax
+    if transaction.options.session != nil {
+      storedReplyBytes = transaction.demand.replyBytes(argumentBytes: 0)
     }
     requests.append(.exec(transaction.commands, transaction.options))
     if transaction.isWrite { isWrite = true }

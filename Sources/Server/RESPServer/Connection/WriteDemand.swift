@@ -1,4 +1,5 @@
 import LogFormat
+import RESPCodec
 import RESPKeyspace
 
 /// What the writes among some commands ask of the keyspace.
@@ -26,28 +27,48 @@ struct WriteDemand {
   private(set) var deliveryBytes = 0
   /// The number of groups and records that the commands look up, even if they change nothing.
   private(set) var lookupCount = 0
-  /// Whether the reply, which a session would store, can be large.
-  private(set) var returnsValues = false
+  /// Whether the reply, which a session would store, can have data from the keyspace.
+  private var returnsValues = false
+  /// Whether an error can repeat long names.
+  private var repeatsNames = false
   private(set) var hasRecords = false
   /// Whether a command adds a session, an expiry time or a setting, which enlarges a snapshot.
   private var addsMetadata = false
-  /// The number of groups to which the commands can add a consumer.
-  private var groupCount = 0
-  /// The size of the names of the consumers that reads can add, and of the records that claims can.
-  private var consumerBytes = 0
+  /// What consumers, forced claims and metadata can add to a snapshot.
+  private var metadataBytes = 0
   private(set) var clears = false
   private var writeCount = 0
 
-  /// What the commands do to the disk. `isInSession` applies to a transaction as a whole.
-  func spaceUse(isInSession: Bool) -> SpaceUse {
-    // One request must not use up the share of deliveries. An ordinary read stays below these limits.
-    if growth == .data || deliveryBytes > 4 << 20 && groupCount > 1024 || consumerBytes > 256 << 10
-    {
-      return .growth
-    }
-    if addsMetadata || isInSession && (returnsValues || writeCount > 1) { return .delivery }
-    if growth == .consumers, groupCount <= 64, !isInSession { return .claim }
-    return growth > .nothing ? .delivery : .deletion
+  /// The most that a request other than growth may add to a snapshot. `SpaceUse` leaves room for two
+  /// such snapshots between deliveries and deletions. It covers any stored reply.
+  static let snapshotBytesMax = SessionTable<Reply>.replyBytesMax + (64 << 10)
+  /// The same between claims and deletions.
+  static let claimBytesMax = 64 << 10
+
+  private var deliveryCount: Int {
+    min(deliveryBytes / Keyspace.deliveryBytes, Keyspace.deliveriesMax)
+  }
+
+  /// The most that the commands add to a snapshot, apart from new data and a stored reply.
+  var snapshotBytes: Int { metadataBytes + (growth >= .pendingRecords ? 33 * deliveryCount : 0) }
+
+  /// Returns the most that a session stores as the reply. Without values, that has only IDs, errors
+  /// and what it repeats from the arguments.
+  func replyBytes(argumentBytes: Int) -> Int {
+    let bytes = 16 * deliveryCount + 128 * writeCount + 2 * argumentBytes
+    return min(returnsValues ? .max : bytes, SessionTable<Reply>.replyBytesMax)
+  }
+
+  /// Returns what the commands do to the disk, and the most that they add to a snapshot apart from
+  /// new data. `isInSession` applies to a transaction as a whole.
+  func spaceUse(isInSession: Bool, argumentBytes: Int) -> (use: SpaceUse, snapshotBytes: Int) {
+    // Any session can store the reply to one deletion, which is short.
+    let storesReply = isInSession && (returnsValues || repeatsNames || writeCount > 1)
+    guard storesReply || addsMetadata || growth > .nothing else { return (.deletion, 0) }
+    let bytes = snapshotBytes + (isInSession ? replyBytes(argumentBytes: argumentBytes) : 0)
+    if growth == .data || bytes > Self.snapshotBytesMax { return (.growth, bytes) }
+    let isDelivery = addsMetadata || growth == .pendingRecords || bytes > Self.claimBytesMax
+    return (isDelivery ? .delivery : .claim, bytes)
   }
 
   mutating func add(_ command: Command) {
@@ -61,39 +82,41 @@ struct WriteDemand {
     if write.canGrow { growth = .data }
     if case .session(.perform(let inner, _)) = write { return add(inner) }
     writeCount += 1
-    if write.repliesWithStoredValue || writeCount > 16 { returnsValues = true }
+    if write.repliesWithStoredValue { returnsValues = true }
     switch write {
     case .appendToStream: hasRecords = true
-    case .session, .expire, .getAndExpire: addsMetadata = true
+    case .session, .expire, .getAndExpire: addMetadata()
     case .clear: clears = true
     // The value may have compressed better in the keyspace than it does as a stored reply.
     case .getAndDelete: returnsValues = true
     case .readGroup(let read):
       growth = max(growth, read.addsPendingRecords ? .pendingRecords : .consumers)
       lookupCount += read.sources.count
-      groupCount += read.sources.count
       deliveryBytes += read.growthBytesMax
-      consumerBytes += read.consumerBytesMax
+      metadataBytes += read.sources.count * (64 + (read.consumer?.name.bytes.count ?? 0))
     case .autoClaim(let claim):
       hasScan = true
-      groupCount += 1
       lookupCount += 1
       growth = max(growth, .consumers)
       deliveryBytes += claim.growthBytesMax
+      metadataBytes += 64 + claim.target.consumer.bytes.count
     case .claim(let claim):
-      groupCount += 1
       growth = max(growth, claim.isForced ? .pendingRecords : .consumers)
-      if claim.isForced { consumerBytes += 32 * claim.ids.count }
       lookupCount += max(1, claim.ids.count)
+      metadataBytes += 64 + claim.target.consumer.bytes.count
+      if claim.isForced { metadataBytes += 33 * claim.ids.count }
     case .deleteRecords(_, let ids): lookupCount += ids.count
-    case .setRetention: (lookupCount, addsMetadata) = (lookupCount + 1, true)
+    case .setRetention:
+      lookupCount += 1
+      addMetadata()
     case .group(let command):
       lookupCount += 1
-      // An error repeats the names.
-      returnsValues = true
-      if !command.isDeletion { addsMetadata = true }
+      repeatsNames = true
+      if !command.isDeletion { addMetadata() }
     case .acknowledge, .trimStream, .setStreamID: lookupCount += 1
     case .set, .setIfAbsent, .setMany, .increment, .append, .delete, .deleteIfEqual, .persist: break
     }
   }
+
+  private mutating func addMetadata() { (addsMetadata, metadataBytes) = (true, metadataBytes + 32) }
 }
