@@ -27,6 +27,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     case fannedOut
     /// Compressible records hide how much space the others take.
     case mixed
+    /// Small records of varying length compress better than their positions and sizes do.
+    case varied
   }
 
   private static let padding = String(repeating: "x", count: 1600)
@@ -73,11 +75,13 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   private func send(_ commands: [[String]], to node: NodeID, mayBeFull: Bool = false) async
     -> [Reply?]
   {
+    let firstTerm = oracle.leaders.keys.max() ?? 0
     let replies = await servers.request(commands, to: node)
     for (command, reply) in zip(commands, replies) {
       guard !mayBeFull, reply?.isError("MISCONF") == true || reply?.isError("ERR") == true,
-        // A leader whose writes fail steps down, but it rejects all requests until then.
-        disks.isSmaller(oracle.leaders.max { $0.key < $1.key }?.value ?? 0) == false
+        // A leader whose writes fail steps down, but it rejects all requests until then. The reply
+        // can arrive after its term.
+        !oracle.leaders.contains(where: { $0.key >= firstTerm && disks.isSmaller($0.value) })
       else { continue }
       oracle.recordViolation("\(command[0]) failed on node \(node): \(reply!)")
     }
@@ -113,6 +117,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     case .mixed:
       add(random.text(bytes: 20_000), to: "other")
       add(String(repeating: Self.padding, count: 40))
+    case .varied:
+      for _ in 0..<600 { add(String(Self.padding.prefix(1 + random.next(below: 100)))) }
     case .strings:
       for _ in 0..<4 {
         stringCount += 1
