@@ -158,7 +158,7 @@ private func body(at location: RecordLocation, in log: [LogIndex: Bytes]) -> Byt
 /// Returns the payload of an entry that moves all records, or `nil` if there are none.
 private func relocation(in keyspace: Keyspace, _ log: [LogIndex: Bytes]) -> Bytes? {
   keyspace.planRelocation(bytesMax: .max).map { plan in
-    plan.encoded(bodies: plan.records.map { body(at: $0.location, in: log) })
+    Relocation.payload(of: [plan.content(storedBytes: 0) { log[$0] ?? Bytes() }])
   }
 }
 

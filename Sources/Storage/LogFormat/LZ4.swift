@@ -3,9 +3,6 @@ package import LogBuffers
 
 /// A bounds-checked wrapper for the block API of liblz4.
 package enum LZ4 {
-  /// The largest distance at which LZ4 finds a repetition.
-  package static let windowBytes = 64 << 10
-
   /// Returns about the size that `bytes` take in a batch with `Compression.thorough`.
   package static func size(of bytes: Bytes) -> Int {
     [true, false].reduce(bytes.count) { limit, inPieces in

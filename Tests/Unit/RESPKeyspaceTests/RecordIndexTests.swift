@@ -145,6 +145,41 @@ import Testing
     #expect(try shell.exec(["XLEN s"], watch) == "*1 :1")
   }
 
+  /// Appends records whose sizes compress worse than their transactions do.
+  private mutating func appendVariedRecords() throws {
+    var random = SplitMix64(seed: 1)
+    let lines = (0..<600).map { _ in
+      (0..<5).reduce("XADD s *") {
+        "\($0) field\($1) \("value".prefix(Int.random(in: 1...4, using: &random)))"
+      }
+    }
+    _ = shell.run("RAFT SESSION")
+    _ = try shell.exec(lines[..<300] + ["SET k v", "XADD k * f failed"])
+    _ = shell.run("RAFT SESSION 1 1 XADD t MAXLEN 5 * f v")
+    _ = try shell.apply(lines[300...].map { .command(Shell.arguments($0)) })
+  }
+
+  @Test(arguments: [false, true]) mutating func copiesMoveTheLiveRecordsAndDoNotNest(
+    isPackedFirst: Bool
+  ) throws {
+    try appendVariedRecords()
+    if isPackedFirst { try shell.relocate(shell.planRelocation(bytesMax: .max)[0]) }
+    var sizes = Set<Int>()
+    for deleted in 1...3 {
+      let payload = shell.planRelocation(bytesMax: .max, mayCopy: true)[0]
+      let packed = shell.planRelocation(bytesMax: .max)[0]
+      #expect(LZ4.size(of: payload) <= LZ4.size(of: packed))
+      #expect(isPackedFirst || payload != packed)
+      _ = shell.run("XTRIM s MAXLEN \(600 - deleted)")
+      let expected = ["s", "t"].map { shell.run("XRANGE \($0) - +") }
+      #expect(try shell.relocate(payload) == 601 - deleted)
+      shell.compactLog()
+      #expect(["s", "t"].map { shell.run("XRANGE \($0) - +") } == expected)
+      sizes.insert(payload.count)
+    }
+    #expect(isPackedFirst || sizes.count == 1)
+  }
+
   @Test mutating func corruptRelocationEntriesDoNotTrap() throws {
     for line in ["XADD s 1 f v", "XADD s 2 f v", "XADD t 1 f v"] { _ = shell.run(line) }
     let outcomes = shell.planRelocation(bytesMax: .max)[0].corruptions.map { payload in

@@ -104,10 +104,10 @@ struct Shell {
   }
 
   /// Returns the payloads of the entries that move the oldest records.
-  func planRelocation(bytesMax: Int, entryBytes: Int = .max) -> [Bytes] {
+  /// With `mayCopy`, they are copies if those compress better.
+  func planRelocation(bytesMax: Int, entryBytes: Int = .max, mayCopy: Bool = false) -> [Bytes] {
     (keyspace.planRelocation(bytesMax: bytesMax)?.split(bytesMax: entryBytes) ?? []).map { part in
-      part.encoded(
-        bodies: part.records.map { body(at: $0.location) })
+      Relocation.payload(of: [part.content(storedBytes: mayCopy ? 0 : .max) { log[$0] ?? Bytes() }])
     }
   }
 

@@ -3,14 +3,17 @@ import LogStorage
 
 /// The application's entries in a range of the committed log. Raft's internal entries are omitted.
 package struct CommittedPage: Sendable {
+  /// The last entry of a batch in this page, and the stored size of the whole batch.
+  package typealias BatchEnd = (last: LogIndex, storedBytes: Int)
+
   package private(set) var entries: [Entry] = []
   /// The index at which the next page starts.
   package private(set) var next: LogIndex = 0
-  /// The indices of the batches that hold the entries, which may extend beyond the page.
-  package private(set) var batches: [ClosedRange<LogIndex>] = []
+  /// The batches that hold the entries. The page does not end inside a compressed one.
+  package private(set) var batches: [BatchEnd] = []
 
   /// Creates a page from consecutive entries, of which there must be at least one.
-  init(_ entries: [Entry], batches: [ClosedRange<LogIndex>]) {
+  init(_ entries: [Entry], batches: [BatchEnd]) {
     self.batches = batches
     (self.entries, next) = (entries.filter { $0.kind == .data }, entries.last!.index + 1)
   }
@@ -22,7 +25,7 @@ package struct CommittedPage: Sendable {
       for stored in batches where bytes < bytesMax {
         bytes += stored.batch.header.rawBytes
         next = stored.indices.upperBound + 1
-        self.batches.append(stored.batch.header.indices)
+        self.batches.append((stored.indices.upperBound, stored.batch.header.bodyBytes))
         var reader = try stored.batch.reader(in: stored.indices)
         while let entry = try reader.next() {
           if entry.kind == .data { entries.append(entry) }

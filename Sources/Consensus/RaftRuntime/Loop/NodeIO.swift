@@ -179,11 +179,11 @@ final class NodeIO: Sendable {
   func readPage(_ source: EntrySource, through wanted: LogIndex, bytesMax: Int) throws(LogError)
     -> CommittedPage
   {
-    var batches: [ClosedRange<LogIndex>] = []
+    var batches: [CommittedPage.BatchEnd] = []
     if case .disk(let request) = source, wanted < .max,
       let entries = request.readEntries(
         through: wanted, bytesMax: bytesMax, in: directory, readerBatchCache,
-        didRead: { batches.append($0) })
+        didReadBatch: { batches.append(($0, $1)) })
     {
       return CommittedPage(entries, batches: batches)
     }

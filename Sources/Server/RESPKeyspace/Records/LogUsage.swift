@@ -37,7 +37,7 @@ package struct LogUsage: Sendable {
 
   /// An allowance for the framing and padding of each entry.
   private static let entryOverheadBytes = 2048
-  /// The ID and the lengths of a record in a relocation entry.
+  /// The position and the lengths of a packed record in a relocation entry.
   private static let recordOverheadBytes = 24
 
   init(extentBytes: Int) { self.extentBytes = extentBytes }

@@ -9,33 +9,46 @@ package import LogFormat
 ///
 ///     offset  size  field
 ///          0     4  magic "\nKR:"
-///          4     1  version: 3
-///          5     4  n: the number of records
-///          9  16 n  for each record, the index of its entry and the offset of its body in that entry
-///                   for each record, its key and its body
+///          4     1  version: 4
+///          5     4  the number of live records
+///          9     4  the size of the garbage that was copied with them
+///         13        parts in log order, each a kind (u8), a size (u32) and that many bytes
 ///
-/// A key or a body is a u32 length followed by the bytes. The records are in log order, and each
-/// position is stored as the wrapping difference from where the previous record suggests it. They
-/// therefore compress about as well as before, which they would not with their generated IDs.
+/// - Kind 0 has *packed* records: their number n (u32), n positions, and n keys with bodies. A key
+///   or a body is a u32 length followed by the bytes. A position is the index of the record's entry
+///   and the offset of its body (u64 each), as wrapping differences from where the previous record
+///   suggests them.
+/// - Kind 1 is a *copy*: an index (u64), an offset in that entry (u32), and the transaction or the
+///   packed part that is stored there.
 ///
-/// Records may compress well only together with the deleted ones between them, and are then copied
-/// *verbatim*. Bit 31 of n is set, and the positions are followed by the copied bytes with their
-/// length. Each body is replaced by its length and its u32 distance from the end of the previous one.
+/// A record is moved only if it is still stored at its old position.
 ///
-/// A record is moved only if it is still stored at that position.
+/// Invariant: moving the records of a batch takes no more space than the batch. Packing drops the
+/// garbage, but it adds positions and can separate repetitions. A copy does neither.
 package struct Relocation: Sendable {
   fileprivate typealias Item = (stream: Int, record: StreamRecord)
 
+  fileprivate enum Kind: UInt8 { case packed, copy }
+
+  /// The encoded parts for the records of one batch.
+  package struct Content: Sendable {
+    package let bytes: Bytes
+    package let recordCount: Int
+    /// The most that `bytes` take on the disk.
+    package let storedBytes: Int
+    fileprivate var garbageBytes = 0
+  }
+
   fileprivate static let magic = Bytes("\nKR:")
-  fileprivate static let version: UInt8 = 3
-  fileprivate static let verbatimFlag: UInt32 = 1 << 31
+  fileprivate static let version: UInt8 = 4
+  fileprivate static let (headerBytes, partHeaderBytes, sourceBytes) = (13, 5, 12)
 
   fileprivate let keys: [[UInt8]]
   fileprivate var items: ArraySlice<Item>
 
-  /// The most records in one entry, and in one that keeps a batch together. Each takes time on the
-  /// event loop and on the state machine.
-  private static let (recordsMax, batchRecordsMax) = (4096, 32_768)
+  /// The most records in one entry, unless a batch has more. Each takes time on the event loop and
+  /// on the state machine.
+  private static let recordsMax = 4096
 
   /// The records in log order.
   package var records: [StreamRecord] { items.map(\.record) }
@@ -52,12 +65,9 @@ package struct Relocation: Sendable {
     return max(fitting.count, 1)
   }
 
-  /// Adjusts the `count` of the records for an entry, so that it has all or none of those in `batch`.
-  package func count(_ count: Int, keepingTogether batch: ClosedRange<LogIndex>) -> Int {
-    let indices = items.prefix(Self.batchRecordsMax).lazy.map(\.record.location.index)
-    let end = indices.prefix { $0 <= batch.upperBound }.count
-    let start = indices.prefix { $0 < batch.lowerBound }.count
-    return end > count && start > 0 ? start : end
+  /// Returns how many of the first records satisfy `condition`.
+  package func count(while condition: (RecordLocation) -> Bool) -> Int {
+    items.prefix { condition($0.record.location) }.count
   }
 
   /// Returns the first `count` records, and the others.
@@ -67,38 +77,38 @@ package struct Relocation: Sendable {
     return (step, rest)
   }
 
-  /// Returns the payload of the entry, given the body of each of `records`.
-  package func encoded(bodies: [Bytes]) -> Bytes {
-    precondition(bodies.count == items.count, "each record needs a body")
-    var writer = header(flags: 0, bodyBytes: bodies.reduce(0) { $0 + $1.count })
-    for (item, body) in zip(items, bodies) {
-      writer.byteString(keys[item.stream])
-      writer.u32(UInt32(body.count))
-      writer.bytes(body.span)
-    }
+  /// Encodes the records, which must be the live ones of a batch that takes `storedBytes`.
+  ///
+  /// - Parameter payload: Returns the payload of one of the batch's entries.
+  package func content(storedBytes: Int, payload: (LogIndex) -> Bytes) -> Content {
+    let packed = packed(payload)
+    let result = Content(bytes: packed, recordCount: count, storedBytes: packed.count)
+    guard packed.count > storedBytes, case let packedSize = LZ4.size(of: packed),
+      packedSize > storedBytes, case let copy = copied(payload),
+      case let copySize = LZ4.size(of: copy), copySize < packedSize
+    else { return result }
+    return Content(
+      bytes: copy, recordCount: count, storedBytes: copySize,
+      garbageBytes: max(copy.count - packed.count, 0))
+  }
+
+  /// Returns the payload of a relocation entry.
+  package static func payload(of contents: [Content]) -> Bytes {
+    var writer = ByteWriter(capacity: contents.reduce(headerBytes) { $0 + $1.bytes.count })
+    writer.bytes(magic.span)
+    writer.u8(version)
+    writer.u32(UInt32(contents.reduce(0) { $0 + $1.recordCount }))
+    writer.u32(UInt32(contents.reduce(0) { $0 + $1.garbageBytes }))
+    for content in contents { writer.bytes(content.bytes.span) }
     return writer.finish()
   }
 
-  /// Returns the payload of the entry, given bytes that contain each of `records` at its offset.
-  package func encoded(verbatim bytes: Bytes, offsets: [Int]) -> Bytes {
-    var writer = header(flags: Self.verbatimFlag, bodyBytes: bytes.count)
-    writer.u32(UInt32(bytes.count))
-    writer.bytes(bytes.span)
-    var end = 0
-    for (item, offset) in zip(items, offsets) {
-      writer.byteString(keys[item.stream])
-      writer.u32(item.record.location.size)
-      writer.u32(UInt32(offset - end))
-      end = offset + Int(item.record.location.size)
-    }
-    return writer.finish()
-  }
-
-  private func header(flags: UInt32, bodyBytes: Int) -> ByteWriter {
-    var writer = ByteWriter(capacity: 64 + 48 * count + bodyBytes)
-    writer.bytes(Self.magic.span)
-    writer.u8(Self.version)
-    writer.u32(UInt32(items.count) | flags)
+  private func packed(_ payload: (LogIndex) -> Bytes) -> Bytes {
+    let size = items.reduce(4) { $0 + LogUsage.bytes(of: $1.record.location, key: keys[$1.stream]) }
+    var writer = ByteWriter(capacity: Self.partHeaderBytes + size)
+    writer.u8(Kind.packed.rawValue)
+    writer.u32(UInt32(size))
+    writer.u32(UInt32(count))
     var last = RecordLocation(index: 0, offset: 0, size: 0)
     for (stream, record) in items {
       let location = record.location
@@ -106,7 +116,49 @@ package struct Relocation: Sendable {
       writer.u64(UInt64(location.offset &- last.nextOffset(in: location.index, key: keys[stream])))
       last = location
     }
-    return writer
+    for (stream, record) in items {
+      let (location, start) = (record.location, Int(record.location.offset))
+      let body = payload(location.index)[start..<start + Int(location.size)]
+      writer.byteString(keys[stream])
+      writer.u32(location.size)
+      writer.bytes(body.span)
+    }
+    return writer.finish()
+  }
+
+  /// Copies the transactions and packed parts from the first record through the last.
+  private func copied(_ payload: (LogIndex) -> Bytes) -> Bytes {
+    let (first, last) = (items.first!.record.location, items.last!.record.location)
+    var writer = ByteWriter(capacity: 64 * count)
+    for index in first.index...last.index {
+      let entry = payload(index)
+      for range in Self.copyableRanges(of: entry)
+      where (index, range.upperBound) > (first.index, Int(first.offset))
+        && (index, range.lowerBound) < (last.index, Int(last.offset))
+      {
+        let bytes = entry[range]
+        writer.u8(Kind.copy.rawValue)
+        writer.u32(UInt32(Self.sourceBytes + range.count))
+        writer.u64(index)
+        writer.u32(UInt32(range.lowerBound))
+        writer.bytes(bytes.span)
+      }
+    }
+    return writer.finish()
+  }
+
+  /// Returns the transactions and packed parts in an applied entry. Copies therefore never nest.
+  private static func copyableRanges(of entry: Bytes) -> [Range<Int>] {
+    guard entry.starts(with: magic) else {
+      return entry.starts(with: Transaction.magic) && entry.count > magic.count
+        ? [0..<entry.count] : []
+    }
+    var (reader, ranges) = (ByteReader(entry.span), [Range<Int>]())
+    try? reader.skip(headerBytes)
+    while let (kind, range) = try? reader.part() {
+      ranges.append(range.dropFirst(kind == .copy ? partHeaderBytes + sourceBytes : 0))
+    }
+    return ranges
   }
 }
 
@@ -117,15 +169,27 @@ extension RecordLocation {
   }
 }
 
+extension ByteReader {
+  /// Skips a part of a relocation. The range includes its kind and size.
+  @_lifetime(self: copy self)
+  fileprivate mutating func part() throws(FormatError) -> (Relocation.Kind, Range<Int>) {
+    let start = offset
+    guard let kind = Relocation.Kind(rawValue: try u8()) else {
+      throw FormatError(.inconsistent, "unknown kind of part in a relocation", at: start)
+    }
+    try skip(Int(try u32()))
+    return (kind, start..<offset)
+  }
+}
+
 /// A relocation entry decoded from the log.
 package struct CommittedRelocation: Sendable {
   /// The old location of a record, and its offset in this entry.
   package typealias Move = (source: RecordLocation, offset: UInt32)
 
+  /// Includes the deleted records in copies.
   package private(set) var streams: [(key: [UInt8], moves: [Move])] = []
-  fileprivate let payloadBytes: Int
-  /// The size of what was copied between the records.
-  fileprivate var gapBytes = 0
+  fileprivate let payloadBytes: Int, recordCount: Int, garbageBytes: Int
 
   /// Decodes an entry payload, or returns `nil` if the payload is not a relocation.
   ///
@@ -138,47 +202,67 @@ package struct CommittedRelocation: Sendable {
       throw FormatError(.unsupported, "unsupported relocation version \(version)")
     }
     payloadBytes = bytes.byteCount
+    (recordCount, garbageBytes) = (Int(try reader.u32()), Int(try reader.u32()))
+    var (positions, last) = ([HashedKey: Int](), (index: LogIndex(0), offset: UInt32(0)))
+    while reader.remaining > 0 {
+      let (kind, range) = try reader.part()
+      let part = bytes.extracting(range)
+      for (key, move) in try kind == .packed ? Self.packedMoves(part) : Self.copiedMoves(part) {
+        guard (move.source.index, move.source.offset) > last else {
+          throw FormatError(.inconsistent, "the relocated records are not in log order")
+        }
+        last = (move.source.index, move.source.offset)
+        let i = positions[HashedKey(key)] ?? streams.count
+        if i == streams.count {
+          positions[HashedKey(key)] = i
+          streams.append((key, []))
+        }
+        streams[i].moves.append((move.source, UInt32(range.lowerBound) + move.offset))
+      }
+    }
+  }
+
+  /// Returns the records of a packed part, with their offsets in that part.
+  private static func packedMoves(_ part: RawSpan) throws(FormatError) -> [([UInt8], Move)] {
+    var reader = ByteReader(part)
+    try reader.skip(Relocation.partHeaderBytes)
     var differences: [(index: UInt64, offset: UInt64)] = []
-    let count = try reader.u32()
-    for _ in 0..<count & ~Relocation.verbatimFlag {
-      differences.append((try reader.u64(), try reader.u64()))
-    }
-    var verbatim: Range<Int>?
-    if count & Relocation.verbatimFlag != 0 {
-      let size = Int(try reader.u32())
-      verbatim = reader.offset..<reader.offset + size
-      try reader.skip(size)
-    }
-    var last = RecordLocation(index: 0, offset: 0, size: 0)
-    var positions: [HashedKey: Int] = [:]
+    for _ in 0..<(try reader.u32()) { differences.append((try reader.u64(), try reader.u64())) }
+    var (moves, last) = ([([UInt8], Move)](), RecordLocation(index: 0, offset: 0, size: 0))
     for difference in differences {
       let (key, size) = (try reader.byteString(), try reader.u32())
-      let i = positions[HashedKey(key)] ?? streams.count
-      if i == streams.count {
-        positions[HashedKey(key)] = i
-        streams.append((key, []))
-      }
       let index = last.index &+ difference.index
       let offset =
         last.nextOffset(in: index, key: key) &+ UInt32(truncatingIfNeeded: difference.offset)
-      guard (index, offset) > (last.index, last.offset) else {
-        throw FormatError(.inconsistent, "the relocated records are not in log order")
-      }
       last = RecordLocation(index: index, offset: offset, size: size)
-      guard let rest = verbatim else {
-        streams[i].moves.append((last, UInt32(reader.offset)))
-        try reader.skip(Int(size))
-        continue
-      }
-      let gap = Int(try reader.u32())
-      guard gap + Int(size) <= rest.count else {
-        throw FormatError(.inconsistent, "a record is outside of the copied bytes")
-      }
-      streams[i].moves.append((last, UInt32(rest.lowerBound + gap)))
-      (verbatim, gapBytes) = (rest.dropFirst(gap + Int(size)), gapBytes + gap)
+      moves.append((key, (last, UInt32(reader.offset))))
+      try reader.skip(Int(size))
     }
     guard reader.remaining == 0 else {
       throw FormatError(.inconsistent, "trailing bytes after the last record", at: reader.offset)
+    }
+    return moves
+  }
+
+  /// Returns the records of a copy, with their offsets in that part.
+  private static func copiedMoves(_ part: RawSpan) throws(FormatError) -> [([UInt8], Move)] {
+    var reader = ByteReader(part)
+    try reader.skip(Relocation.partHeaderBytes)
+    let (index, oldStart) = (try reader.u64(), try reader.u32())
+    let start = UInt32(reader.offset)
+    let bytes = try reader.span(reader.remaining)
+    func record(_ key: [UInt8], at offset: UInt32, size: UInt32) -> ([UInt8], Move) {
+      (key, (RecordLocation(index: index, offset: oldStart &+ offset, size: size), start + offset))
+    }
+    guard let transaction = try CommittedTransaction(decoding: bytes) else {
+      return try packedMoves(bytes).map { record($0, at: $1.offset, size: $1.source.size) }
+    }
+    return transaction.commands.compactMap { command in
+      guard case .write(var write) = command else { return nil }
+      if case .session(.perform(let inner, _)) = write { write = inner }
+      guard case .appendToStream(let append) = write else { return nil }
+      return record(
+        append.key, at: UInt32(append.bodyRange.lowerBound), size: UInt32(append.bodyRange.count))
     }
   }
 }
@@ -222,8 +306,8 @@ extension Keyspace {
         moved += stream.relocate(moves, to: index, &usage)
       }
     }
-    if relocation.gapBytes > 0, moved == relocation.streams.reduce(0, { $0 + $1.moves.count }) {
-      logUsage.addGaps(bytes: relocation.gapBytes)
+    if relocation.garbageBytes > 0, moved > 0, moved >= relocation.recordCount {
+      logUsage.addGaps(bytes: relocation.garbageBytes)
     }
     logUsage.didApplyEntry(bytes: relocation.payloadBytes)
     return moved

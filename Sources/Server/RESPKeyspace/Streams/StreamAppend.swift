@@ -27,6 +27,8 @@ package struct StreamAppend: Hashable, Sendable {
   package var trim: StreamTrim?
   /// Whether to create the stream if it does not exist. `NOMKSTREAM` sets this to `false`.
   package var createsStream = true
+
+  var bodyRange: Range<Int> { body.range }
 }
 
 extension StreamAppend {

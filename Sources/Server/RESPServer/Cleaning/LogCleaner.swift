@@ -12,10 +12,35 @@ import RaftNode
 /// Invariants:
 /// - The records of a batch move in one entry. Otherwise compressed records could grow by any
 ///   factor, because each part would store the content that they share.
-/// - They take along the deleted records between them if they would otherwise grow.
 /// - At most one timer, scan, load or proposal is pending.
 /// - All mutable state is confined to the event loop.
 final class LogCleaner: @unchecked Sendable {
+  /// Collects the first records of a plan for one entry, a batch at a time.
+  private struct Step {
+    private(set) var rest: Relocation
+    private(set) var contents: [Relocation.Content] = []
+    private(set) var count = 0
+    /// The number of records that fit. Only the first batch can exceed it.
+    let countMax: Int
+
+    init(_ plan: Relocation, bytesMax: Int) {
+      (rest, countMax) = (plan, plan.count(fitting: bytesMax))
+    }
+
+    mutating func add(_ page: PageCache.Page) {
+      for batch in page.batches {
+        let added = rest.count {
+          page.indices.contains($0.index) && $0.index <= batch.last && page.body(at: $0) != nil
+        }
+        guard added > 0 else { continue }
+        guard count == 0 || count + added <= countMax else { return }
+        let parts = rest.split(after: added)
+        contents.append(parts.step.content(storedBytes: batch.storedBytes, payload: page.payload))
+        (rest, count) = (parts.rest, count + added)
+      }
+    }
+  }
+
   private weak var node: ReplicatedStateMachine<KeyspaceMachine>?
   private let host: any NodeHost
   private let loader: RecordLoader
@@ -80,83 +105,43 @@ final class LogCleaner: @unchecked Sendable {
           plan = nil
         }
         host.execute { [self, plan] in
-          if let plan {
-            load(plan.count(fitting: stepBytes), of: plan, in: term)
-          } else {
-            checkLater()
-          }
+          if let plan { load(plan, in: term) } else { checkLater() }
         }
       }
     }
   }
 
-  /// Loads and proposes about `count` of the first records, and continues with the others.
-  private func load(_ count: Int, of plan: Relocation, in term: Term, isFirst: Bool = true) {
+  /// Loads and proposes the first records, and continues with the others.
+  private func load(_ plan: Relocation, in term: Term, isFirst: Bool = true) {
+    var step = Step(plan, bytesMax: stepBytes)
     // A plan can end inside a batch, so its last step is left to the next plan.
-    guard isFirst || count < plan.count,
+    guard isFirst || step.countMax < plan.count,
       node?.runtime.cleaningGoal(slackBytes: policy.slackBytes) != nil
     else { return check() }
-    let (start, locations) = (host.now, plan.split(after: count).step.records.map(\.location))
-    loader.load(locations) { [self] result in
+    let (start, records) = (host.now, plan.split(after: step.countMax).step.records)
+    loader.load(records.map(\.location), visit: { step.add($0) }) { [self] result in
       switch result {
-      case .success(let bodies):
-        let batch = loader.batch(at: locations[count - 1].index)
-        let end = batch.map { plan.count(count, keepingTogether: $0) } ?? count
-        guard end <= count else { return load(end, of: plan, in: term, isFirst: isFirst) }
-        propose(plan, bodies: Array(bodies[..<end]), in: term, startedAt: start)
+      case .success: propose(step, of: plan, in: term, startedAt: start)
       case .failure(let error): fail(error.cause, isCausedByRecords: error.cause.code == .storage)
       }
     }
   }
 
-  /// Returns the entry for the first records of `plan`, which ends before or with the first batch that
-  /// must be copied verbatim.
-  private func encode(_ plan: Relocation, bodies: [Bytes]) -> (count: Int, Bytes, storedBytes: Int?)
+  private func propose(_ step: Step, of plan: Relocation, in term: Term, startedAt start: Duration)
   {
-    func packed(_ range: Range<Int>) -> (Relocation, Bytes) {
-      let part = plan.split(after: range.upperBound).step.split(after: range.lowerBound).rest
-      return (part, part.encoded(bodies: Array(bodies[range])))
-    }
-    var rest = plan.split(after: bodies.count).step.records.map(\.location)[...]
-    while let first = rest.first {
-      let page = loader.cachedPage(at: first.index)
-      let last = min(page?.indices.last ?? 0, loader.batch(at: first.index)?.upperBound ?? 0)
-      let batch = rest.prefix { $0.index <= max(last, first.index) }
-      if let page, batch.count > 1, batch.reduce(0, { $0 + Int($1.size) }) > LZ4.windowBytes {
-        let ((part, payload), span) = (packed(batch.indices), page.span(of: batch))
-        let verbatim = part.encoded(verbatim: span.bytes, offsets: span.offsets)
-        // Comparing is slow, and most batches have no gaps.
-        let hasGaps = span.bytes.count > payload.count + 32 * batch.count
-        if hasGaps, case let size = LZ4.size(of: verbatim), size < LZ4.size(of: payload) / 32 * 31 {
-          guard rest.startIndex == 0 else { break }
-          return (batch.count, verbatim, size)
-        }
-      }
-      rest = rest[batch.endIndex...]
-    }
-    return (rest.startIndex, packed(0..<rest.startIndex).1, nil)
-  }
-
-  private func propose(
-    _ plan: Relocation, bodies: [Bytes], in term: Term, startedAt start: Duration
-  ) {
-    let (count, payload, storedBytes) = encode(plan, bodies: bodies)
-    let (rest, bytes) = (plan.split(after: count).rest, payload.count)
+    let payload = Relocation.payload(of: step.contents)
+    let (count, rest, bytes) = (step.count, step.rest, payload.count)
     var options = ProposalOptions(fence: term, spaceUse: .cleaning)
-    options.stateBytes = storedBytes ?? 0
+    options.stateBytes = step.contents.reduce(0) { $0 + $1.storedBytes }
     node?.perform(payload: payload, options: options) { [self] result in
       host.execute { [self] in
         switch result {
         case .success(let output):
           didRelocate(count, bytes: bytes, at: output.index)
           let time = start + .seconds(bytes) / policy.bytesPerSecond
-          host.execute(at: max(time, host.now)) { [self] in
-            load(rest.count(fitting: stepBytes), of: rest, in: term, isFirst: false)
-          }
+          host.execute(at: max(time, host.now)) { [self] in load(rest, in: term, isFirst: false) }
         case .failure(let error) where error.code == .overloaded:
-          host.execute(at: host.now + Self.retryInterval) { [self] in
-            load(count, of: plan, in: term)
-          }
+          host.execute(at: host.now + Self.retryInterval) { [self] in load(plan, in: term) }
         case .failure(let error): fail(error, isCausedByRecords: error.code == .tooLarge)
         }
       }

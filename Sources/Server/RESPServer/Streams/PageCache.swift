@@ -10,7 +10,7 @@ struct PageCache {
   /// The payloads of consecutive entries, in a buffer of their own so that its size is known.
   struct Page: Sendable {
     let indices: Range<LogIndex>
-    let batches: [ClosedRange<LogIndex>]
+    let batches: [CommittedPage.BatchEnd]
     private let payloads: Bytes
     /// The start of each entry's payload, and the end of the last. Other kinds of entry are empty.
     private let offsets: [Int]
@@ -37,11 +37,9 @@ struct PageCache {
       payloads.capacity + 8 * offsets.count + 16 * batches.count + 256
     }
 
-    /// Returns the bytes from the first through the last of some valid records, and their offsets.
-    func span(of locations: ArraySlice<RecordLocation>) -> (bytes: Bytes, offsets: [Int]) {
-      let starts = locations.map { offsets[Int($0.index - indices.lowerBound)] + Int($0.offset) }
-      let end = starts.last! + Int(locations.last!.size)
-      return (payloads[starts[0]..<end], starts.map { $0 - starts[0] })
+    func payload(at index: LogIndex) -> Bytes {
+      let entry = Int(index - indices.lowerBound)
+      return payloads[offsets[entry]..<offsets[entry + 1]]
     }
 
     /// Returns the body of a record in one of the entries, or `nil` if it is not a valid body.

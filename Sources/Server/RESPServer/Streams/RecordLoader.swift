@@ -34,6 +34,7 @@ final class RecordLoader: @unchecked Sendable {
     var missing: ArraySlice<Int>
     let completion: Completion
     var isWanted = { true }
+    var visit: ((PageCache.Page) -> Void)?
     /// When the reads of the next missing body began to fail.
     var failingSince: Duration?
 
@@ -68,12 +69,13 @@ final class RecordLoader: @unchecked Sendable {
   ///
   /// Every byte has passed its entry's checksum. The load waits for a corrupt entry to be repaired
   /// from a peer, and fails if that does not happen. It ends without `completion` if it has to wait
-  /// and is no longer wanted.
+  /// and is no longer wanted. `visit` receives the pages that hold the bodies, some more than once.
   func load(
     _ locations: [RecordLocation], isWanted: @escaping () -> Bool = { true },
-    _ completion: @escaping Completion
+    visit: ((PageCache.Page) -> Void)? = nil, _ completion: @escaping Completion
   ) {
     let load = Load(locations, completion)
+    load.visit = visit
     let original = (load.bodies, load.missing)
     guard !advance(load) else { return }
     // A waiting load must not keep pages in memory after the cache has evicted them.
@@ -83,18 +85,12 @@ final class RecordLoader: @unchecked Sendable {
     startReads()
   }
 
-  /// Returns the indices of the batch that holds the entry that was loaded last.
-  func batch(at index: LogIndex) -> ClosedRange<LogIndex>? {
-    cache.page(at: index)?.batches.first { $0.contains(index) }
-  }
-
-  func cachedPage(at index: LogIndex) -> PageCache.Page? { cache.page(at: index) }
-
   /// Takes bodies from the cache until one is missing. Returns `true` if the load has completed.
   private func advance(_ load: Load) -> Bool {
     let (locations, missing) = (load.locations, load.missing)
     var (bodies, next) = (exchange(&load.bodies, with: []), missing.startIndex)
     while next < missing.endIndex, let page = cache.page(at: locations[missing[next]].index) {
+      load.visit?(page)
       while next < missing.endIndex, locations[missing[next]].index < page.indices.upperBound {
         let i = missing[next]
         guard let body = page.body(at: locations[i]) else {

@@ -79,19 +79,21 @@ package struct FrameReader {
 
   /// Returns the entries in `range` from the batch at `location`, and reads as little else as
   /// possible. A compressed batch must be read whole, so its entries through `lastIfWhole` are
-  /// returned as well.
+  /// returned as well. `storedBytes` is the size of the whole batch.
   package mutating func sparseEntries(
     at location: BatchLocation, in range: ClosedRange<LogIndex>, lastIfWhole: LogIndex
-  ) throws(LogError) -> [Entry] {
+  ) throws(LogError) -> (entries: [Entry], storedBytes: Int) {
     try withErrorContext(range, at: location) { reader in
       let header = try reader.batchHeader(at: location)
       guard header.codec == .none else {
-        return try reader.batch(at: location).entries(in: range.lowerBound...lastIfWhole)
+        let entries = try reader.batch(at: location).entries(in: range.lowerBound...lastIfWhole)
+        return (entries, header.bodyBytes)
       }
       let body = location.offset + Layout.frameHeader
-      return try header.entries(in: range) {
+      let entries = try header.entries(in: range) {
         try reader.window.bytes(body + $0.lowerBound..<body + $0.upperBound)
       }
+      return (entries, header.bodyBytes)
     }
   }
 

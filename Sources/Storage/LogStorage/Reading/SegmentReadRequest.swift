@@ -122,7 +122,7 @@ package struct SegmentReadRequest: Sendable {
   /// - Returns: `nil` if the first entry cannot be read. Call `read` to learn why.
   package func readEntries(
     through wanted: LogIndex, bytesMax: Int, in directory: any StorageDirectory,
-    _ cache: BatchIndexCache, didRead: (_ batch: ClosedRange<LogIndex>) -> Void = { _ in }
+    _ cache: BatchIndexCache, didReadBatch: (_ last: LogIndex, _ bytes: Int) -> Void = { _, _ in }
   ) -> [Entry]? {
     guard wanted >= first else { return nil }
     var (entries, bytes) = ([Entry](), 0)
@@ -131,12 +131,12 @@ package struct SegmentReadRequest: Sendable {
       let span = (batches.last?.offset ?? 0) - (batches.first?.offset ?? 0) + Layout.page
       return span <= 4 * Layout.page * batches.count ? min(span, bytesMax) : Layout.page
     } read: { reader, location, range throws(LogError) in
-      let found = try reader.sparseEntries(
+      let (found, storedBytes) = try reader.sparseEntries(
         at: location, in: range, lastIfWhole: min(indices.upperBound, location.lastIndex))
       guard let final = found.last else { return false }
       try requireCurrent(term: final.term, at: final.index, in: directory)
       entries += found
-      didRead(location.firstIndex...location.lastIndex)
+      didReadBatch(final.index, storedBytes)
       bytes += found.reduce(Layout.page) { $0 + $1.payload.count }
       return bytes < bytesMax
     }
