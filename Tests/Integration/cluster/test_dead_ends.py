@@ -39,6 +39,15 @@ def fill(node, commands):
     pytest.fail("the node never rejected a write")
 
 
+def transact(node, *lines):
+    """Returns the reply to the `EXEC` of some commands."""
+    with node.connection() as connection:
+        for line in "MULTI", *lines, "EXEC":
+            connection.send_command(*line.split())
+            reply = connection.read_response()
+    return reply
+
+
 def shared_event():
     """Records that compress well, but only while they are in one batch."""
     event = b"".join(os.urandom(32) + b'", "next field": "' for _ in range(800))
@@ -119,9 +128,8 @@ def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_shar
             node.call(*command.split())
     node.call(*"XAUTOCLAIM jobs 0 w 0 0 COUNT 1 JUSTID".split())
     assert node.call("RAFT", "SESSION", session, 1, "XGROUP", "DESTROY", "jobs", 1999) == 1
-    for command in "MULTI", f"RAFT SESSION {session} 2", "XACK jobs 0 1", "XDEL jobs 1":
-        node.call(*command.split())
-    assert node.call("EXEC")[-2:] == [0, 0]
+    deletion = transact(node, f"RAFT SESSION {session} 2", "XACK jobs 0 1", "XDEL jobs 1")
+    assert deletion[-2:] == [0, 0]
     assert node.call("DEL", "jobs") == 1
     wait_for_space(node)
 
@@ -340,9 +348,8 @@ def test_one_transaction_cannot_fill_the_margin_with_consumers(network):
 def test_transaction_with_many_reads_fits_on_an_empty_disk(cluster):
     node = cluster.start("--log-max", 32 * MIB, size=1)[1]
     node.call("XGROUP", "CREATE", "jobs", "g", 0, "MKSTREAM")
-    for command in "MULTI", *["XREADGROUP GROUP g w STREAMS jobs >"] * 40, "SET key value":
-        node.call(*command.split())
-    assert node.call("EXEC")[-1] == "OK"
+    reads = ["XREADGROUP GROUP g w STREAMS jobs >"] * 40
+    assert transact(node, *reads, "SET key value")[-1] == "OK"
 
 
 def test_one_transaction_cannot_fill_the_margin_with_claims_and_a_reply(network):
