@@ -414,6 +414,25 @@ def test_restart_admits_a_deletion_after_a_corrupt_record_has_stopped_the_cleane
     wait_for_space(node)
 
 
+def test_deleting_a_corrupt_record_frees_a_log_that_useless_deletions_have_filled(network):
+    network.create(1, volume_bytes=32 * MIB)
+    node = network.start(size=1)[1]
+    numbers = itertools.count(1)
+    count = fill(node, lambda: [("XADD", "queue", next(numbers), "v", os.urandom(200_000))])
+    node.call("RAFT", "SNAPSHOT")
+    ids = range(1, count + 1)
+    overwrite(node.log.segments()[0], 100_000, bytes(100))
+    for size in 20_000, 2000:
+        fill(node, lambda: [("DEL", os.urandom(size))])
+    node.stop()
+    node.start()
+    network.wait_until(lambda: node.try_call("XDEL", "queue", ids[0]), "the record is deleted")
+    # Only the cleaner can free the space of the newest records.
+    network.wait_until(lambda: node.try_call("XDEL", "queue", *ids[-20:]), "a further deletion")
+    wait_for_space(node)
+    assert node.call("XLEN", "queue") == len(ids) - 21
+
+
 def test_records_that_compress_only_with_deleted_ones_do_not_grow(cluster):
     node = cluster.start("--log-max", 32 * MIB, size=1)[1]
     ids = itertools.count(1)

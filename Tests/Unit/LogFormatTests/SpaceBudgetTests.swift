@@ -134,7 +134,7 @@ import Testing
     #expect(full.admission(of: .deletion, bytes: 100) == .full)
   }
 
-  @Test(arguments: [(60.5, SpaceReport.Admission.lastResort), (61, .full)])
+  @Test(arguments: [(60.125, SpaceReport.Admission.lastResort), (60.5, .full)])
   func deletionsLeaveRoomForABlockedCleaner(used: Double, expected: SpaceReport.Admission) {
     var report = budget(live: log(live: 54, garbage: 6)) {
       $0.overheadBytes = Int((used - 60) * Double(Self.step))
