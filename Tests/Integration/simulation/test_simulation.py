@@ -42,6 +42,8 @@ def test_runtime(seeds, scale):
 
 def test_runtime_on_small_disks():
     simulate("runtime", "--seeds=1-200", "--small-disks")
+    # A joining node fills its disk, and the next leader has compacted the initial configuration.
+    simulate("runtime", "--seed=97000072", "--small-disks")
 
 
 def test_backups(seeds):

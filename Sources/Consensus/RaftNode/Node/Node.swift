@@ -367,7 +367,9 @@ package struct Node: ~Copyable {
     switch packet.envelope.message {
     case .repair(let request): repairer.serve(request, from: peer, &state)
     case .repairReply(let reply):
-      if reply.first == 0 { adoptInitialConfiguration(from: packet.batches) }
+      if reply.first == 0 {
+        adoptInitialConfiguration(from: packet.batches, isLater: reply.compacted > 0)
+      }
       perform(repairer.receive(reply, packet, from: incarnation, &state))
     case .append:
       step(.received(packet.envelope), with: .packet(packet))

@@ -57,13 +57,14 @@ struct ConfigurationRepair: ~Copyable {
     return .entriesRepaired(slice)
   }
 
-  /// Sends the initial configuration if it is still known. Otherwise, the peer will receive a
-  /// later configuration with the log.
+  /// Sends the initial configuration. If that has been compacted, the reply says so, and has the
+  /// snapshot's, which can stand in for it like any committed one.
   static func sendInitialConfiguration(to peer: NodeID, _ node: inout NodeState) {
-    guard let initial = node.core.earliestConfiguration else { return }
+    let later = node.core.initialConfiguration == nil ? node.snapshots.newest?.configuration : nil
+    guard let initial = node.core.earliestConfiguration ?? later?.configuration else { return }
     let entry = PayloadBatch([initial.encoded], kind: .configuration)
     let batch = entry.encoded(at: 1, term: 0, time: .epoch, group: node.engine.group, .none)
-    node.send(.repairReply(RepairReply(first: 0, compacted: 0)), [batch], to: peer)
+    node.send(.repairReply(RepairReply(first: 0, compacted: later?.index ?? 0)), [batch], to: peer)
   }
 
   /// Stores the initial configuration as the snapshot at index 0, if this node was an initial
@@ -89,10 +90,10 @@ extension Node {
     state.send(.repair(RepairRequest(first: 0, last: 0)), to: leader)
   }
 
-  mutating func adoptInitialConfiguration(from batches: [Batch]) {
+  mutating func adoptInitialConfiguration(from batches: [Batch], isLater: Bool) {
     guard needsInitialConfiguration, let batch = batches.first,
       let entry = try? StoredBatch(batch, batch.header.indices).configurations().first,
-      entry.configuration[id]?.incarnation != engine.manifest.incarnation
+      isLater || entry.configuration[id]?.incarnation != engine.manifest.incarnation
     else { return }
     step(.initialConfigurationRestored(entry.configuration))
   }

@@ -408,7 +408,9 @@ struct Repairer: ~Copyable {
   ) -> Request? {
     let peer = packet.envelope.from
     guard reply.first > 0 else {
-      ConfigurationRepair.receiveInitialConfiguration(packet.batches, &node)
+      if reply.compacted == 0 {
+        ConfigurationRepair.receiveInitialConfiguration(packet.batches, &node)
+      }
       return nil
     }
     guard case .fetching(var fetch)? = segments.current?.stage, fetch.queriedPeers.contains(peer),
