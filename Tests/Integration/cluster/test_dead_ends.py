@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import random
+import re
 import shutil
 import signal
 import socket
@@ -431,6 +432,47 @@ def test_deleting_a_corrupt_record_frees_a_log_that_useless_deletions_have_fille
     network.wait_until(lambda: node.try_call("XDEL", "queue", *ids[-20:]), "a further deletion")
     wait_for_space(node)
     assert node.call("XLEN", "queue") == len(ids) - 21
+
+
+def test_records_that_a_recovery_has_lost_can_be_deleted_from_a_full_log(cluster):
+    node = cluster.start("--log-max", 32 * MIB, size=1)[1]
+    numbers = itertools.count(1)
+    count = fill(node, lambda: [("XADD", "queue", next(numbers), "v", os.urandom(200_000))])
+    node.call("RAFT", "SNAPSHOT")
+    node.stop()
+    overwrite(node.log.segments()[1], 100_000, bytes(100))
+    shutil.move(node.log.path, "old")
+    loss = re.search(r"--accept-loss \S+", raftlog("recover-quorum", "--data", "old").stdout)[0]
+    raftlog("recover-quorum", "--data", "old", "--into", node.log, *loss.split())
+    node.start()
+    cluster.wait_until(lambda: node.try_call("XDEL", "queue", *range(count // 2, count)), "XDEL")
+    fill(node, lambda: [("DEL", os.urandom(20_000))])
+    assert "cannot relocate stream records" in node.stderr
+    node.stop()
+    node.start()
+    cluster.wait_until(lambda: node.try_call("XTRIM", "queue", "MAXLEN", 20), "the trim")
+    wait_for_space(node)
+
+
+def test_garbage_that_is_copied_with_records_does_not_enlarge_the_cleaning_step(network):
+    def linked_by_garbage():
+        body, gap = os.urandom(4500), bytes(30_500)
+        records = ("s", body), ("s", gap), ("garbage", body), ("s", gap), ("s", body)
+        return [("XADD", key, "*", "v", v) for key, v in (*records, ("garbage", bytes(970_000)))]
+
+    network.create(1, volume_bytes=32 * MIB)
+    node = network.start(size=1)[1]
+    with contextlib.closing(redis.Redis(node.host, node.client_port, protocol=2)) as client:
+        for _ in range(28):
+            transaction = client.pipeline()
+            for command in linked_by_garbage():
+                transaction.execute_command(*command)
+            transaction.execute()
+    node.call("DEL", "garbage")
+    fill(node, lambda: [("XADD", "queue", "*", "v", os.urandom(50_000))])
+    delete_nothing(node, 16 * MIB)
+    assert node.metric("raftlog_relocated_records_total") >= 4 * 28
+    assert live_bytes(node) < int(node.status()["space_threshold"]) + 2 * MIB
 
 
 def test_records_that_compress_only_with_deleted_ones_do_not_grow(cluster):

@@ -204,10 +204,10 @@ extension Node {
     let (step, options) = (budget.report.stepBytes, engine.options)
     let headroom = min(
       3 * options.reserveBytes, (usage.quota ?? .max) / 16, (usage.capacity ?? .max) / 4)
-    // The headroom is a part of the free space. A log that does not grow has no use for it.
+    // The headroom is a part of the free space. A node that writes nothing has no use for it.
     let hasGrown = exchange(&space.checkedAppendedBytes, with: appendedBytes) != appendedBytes
     if !budget.fits(logBytes: headroom) {
-      if hasGrown || snapshots.isTaking { space.headroomBytes = 0 }
+      if hasGrown || snapshots.isTaking || repairer.lastCorruptIndex > 0 { space.headroomBytes = 0 }
     } else if diskFull == nil, !snapshots.isTaking, usage.capacity != nil,
       budget.report.freeBytes >= budget.report.promisedBytes
     {

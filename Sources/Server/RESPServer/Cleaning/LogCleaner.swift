@@ -20,11 +20,13 @@ final class LogCleaner: @unchecked Sendable {
     private(set) var rest: Relocation
     private(set) var contents: [Relocation.Content] = []
     private(set) var count = 0
-    /// The number of records that fit. Only the first batch can exceed it.
+    /// The number of records that fit if they are packed. Only the first batch can exceed it.
     let countMax: Int
+    /// The same for the size of the entry, which includes the garbage in copies.
+    private var bytesLeft: Int
 
     init(_ plan: Relocation, bytesMax: Int) {
-      (rest, countMax) = (plan, plan.count(fitting: bytesMax))
+      (rest, countMax, bytesLeft) = (plan, plan.count(fitting: bytesMax), bytesMax)
     }
 
     mutating func add(_ page: PageCache.Page) {
@@ -33,9 +35,12 @@ final class LogCleaner: @unchecked Sendable {
           page.indices.contains($0.index) && $0.index <= batch.last && page.body(at: $0) != nil
         }
         guard added > 0 else { continue }
-        guard count == 0 || count + added <= countMax else { return }
+        guard count == 0 || count + added <= countMax && bytesLeft > 0 else { return }
         let parts = rest.split(after: added)
-        contents.append(parts.step.content(storedBytes: batch.storedBytes, payload: page.payload))
+        let content = parts.step.content(storedBytes: batch.storedBytes, payload: page.payload)
+        bytesLeft -= content.bytes.count
+        guard count == 0 || bytesLeft >= 0 else { return }
+        contents.append(content)
         (rest, count) = (parts.rest, count + added)
       }
     }
@@ -53,6 +58,8 @@ final class LogCleaner: @unchecked Sendable {
   private var ownEntries: ClosedRange<LogIndex>?
   /// The number of consecutive steps that failed because of their records.
   private var failureCount = 0
+  /// The entry of the last record that was compacted before it could be loaded.
+  private var compactedIndex: LogIndex?
 
   /// The delay before a step is repeated for which a snapshot must first free space.
   private static let retryInterval = Duration.milliseconds(10)
@@ -122,7 +129,11 @@ final class LogCleaner: @unchecked Sendable {
     loader.load(records.map(\.location), visit: { step.add($0) }) { [self] result in
       switch result {
       case .success: propose(step, of: plan, in: term, startedAt: start)
-      case .failure(let error): fail(error.cause, isCausedByRecords: error.cause.code == .storage)
+      case .failure(let error):
+        // A trimmed record is not selected again, so one that is still compacted has been lost.
+        let (code, index) = (error.cause.code, error.entries.lowerBound)
+        let isLost = code == .trimmed && exchange(&compactedIndex, with: index) == index
+        fail(error.cause, isCausedByRecords: code == .storage || isLost)
       }
     }
   }

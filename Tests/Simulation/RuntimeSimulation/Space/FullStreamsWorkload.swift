@@ -29,6 +29,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     case mixed
     /// Small records of varying length compress better than their positions and sizes do.
     case varied
+    /// Two bodies are close enough to compress only through a third, so the cleaner copies them.
+    case linked
   }
 
   private static let padding = String(repeating: "x", count: 1600)
@@ -119,6 +121,11 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       add(String(repeating: Self.padding, count: 40))
     case .varied:
       for _ in 0..<600 { add(String(Self.padding.prefix(1 + random.next(below: 100)))) }
+    case .linked:
+      let (body, gap) = (random.text(bytes: 4500), String(repeating: Self.padding, count: 19))
+      for record in [body, gap] { add(record, to: "jobs") }
+      add(body, to: "other")
+      for record in [gap, body] { add(record, to: "jobs") }
     case .strings:
       for _ in 0..<4 {
         stringCount += 1
