@@ -9,6 +9,7 @@ import types
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+import redis
 
 from harness.process import REPOSITORY
 
@@ -159,6 +160,17 @@ def test_failing_record_is_set_aside_without_blocking_others(cluster, guide):
     assert handled == [1, 2]
     assert [fields for _, fields in client.xrange("jobs:failed")] == [{"n": "bad"}]
     assert client.xpending("jobs", "workers")["pending"] == 0
+
+
+@pytest.mark.parametrize("timeouts", [0, 1])
+def test_rejection_of_a_retry_is_reported_as_an_unknown_outcome(guide, timeouts):
+    errors = [redis.ResponseError("MISCONF")] + [redis.TimeoutError()] * timeouts
+
+    def command():
+        raise errors.pop()
+
+    with pytest.raises(redis.ResponseError, match="^UNKNOWNOUTCOME" if timeouts else "^MISCONF"):
+        guide.retry(redis.Redis(), command)
 
 
 def test_lock_passes_to_another_client_only_after_release_or_expiry(cluster, guide):
