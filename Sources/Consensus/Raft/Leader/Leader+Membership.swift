@@ -15,7 +15,10 @@ extension Leader {
     }
     do {
       let next = try configuration.configuration.after(change)
-      try requireReachableQuorum(of: next, server)
+      guard try hasReachedQuorum(of: next, server) else {
+        server.resolve(id, .rejected(.leaderNotReady))
+        return nil
+      }
       proposals.append(
         PendingProposal(proposer: .local(id), last: server.log.last.index + 1, bytes: 0))
       return propose(next, &server)
@@ -26,18 +29,22 @@ extension Leader {
   }
 
   /// Throws if `checkQuorum` is enabled and the leader has had no contact with a quorum of `next`
-  /// within the last election timeout.
+  /// within the last election timeout. Returns `false` if a new leader cannot tell yet.
   ///
   /// A configuration takes effect when it is appended. Without a reachable quorum it could be
   /// neither committed nor reverted, and a working cluster would lose its leader.
-  private func requireReachableQuorum(
+  private func hasReachedQuorum(
     of next: Configuration, _ server: borrowing ServerState
-  ) throws(ConfigurationError) {
-    guard server.options.checkQuorum else { return }
+  ) throws(ConfigurationError) -> Bool {
+    guard server.options.checkQuorum else { return true }
     // New members have no `Progress` yet and are assumed to be reachable.
     let unreachable = peers.filter { next.quorum.contains($0.id) && !isResponsive($0, server) }
       .map(\.id)
-    guard next.quorum.voteResult({ !unreachable.contains($0) }) != .won else { return }
+    guard next.quorum.voteResult({ !unreachable.contains($0) }) != .won else {
+      // A peer that has never replied counts as responsive for one election timeout.
+      let silent = unreachable + peers.filter { $0.epoch.boot == nil }.map(\.id)
+      return next.quorum.voteResult { !silent.contains($0) } == .won
+    }
     let names = unreachable.map { "\($0)" }.joined(separator: ", ")
     throw ConfigurationError(
       .quorumUnreachable,

@@ -85,6 +85,17 @@ import Testing
     #expect(cluster.outcome(1, replacement) != nil && cluster.violation == nil)
   }
 
+  @Test func newLeaderDoesNotAssumeThatASilentVoterIsReachable() throws {
+    let cluster = CoreCluster(voters: 3, spares: 0)
+    cluster.fireTimer(1)
+    cluster.deliver { $0.from != 3 && $0.to != 3 }
+    try #require(cluster[1].role == .leader && cluster[1].commit == 1)
+    let change = cluster.changeMembers(1, .change([.remove(2)]))
+    #expect(cluster.outcome(1, change) == .rejected(.leaderNotReady))
+    _ = cluster.changeMembers(1, .change([.remove(3)]))
+    #expect(suffrages(cluster) == [1: .voter, 2: .voter])
+  }
+
   /// A change that adds or removes more than one voter uses joint consensus. Once the joint
   /// configuration is committed, the leader appends the final configuration without a further
   /// request.
