@@ -14,8 +14,9 @@ package protocol SharedHost: NodeHost {
   func nodeDidChange(_ leadership: Leadership)
   /// Calls `NodeHandle.alarmDidFire` soon after the earliest time that was set since its last call.
   func setAlarm(at time: Duration)
-  /// Returns the node's share of the disk and of the memory for cached entries, in bytes.
-  func grant(usedBytes: Int, liveBytes: Int) -> (disk: Int, cache: Int)
+  /// Returns the node's share of the disk and of the memory for cached entries, in bytes. A share
+  /// lapses when the node sleeps.
+  func grant(usedBytes: Int, liveBytes: Int, unsyncedBytes: Int) -> (disk: Int, cache: Int)
 }
 
 /// What the replicas of a group tell each other about sleep.

@@ -511,6 +511,63 @@ import Testing
     }
   }
 
+  @Test func hostIsNotRemovedIfTheOthersWouldLackAQuorum() async throws {
+    try await withHosts(members: [1]) { hosts in
+      hosts.kill(3)
+      try await hosts.sleep(for: .seconds(5))
+      #expect(await code { try await hosts[1].removeHost(2) } == .unavailable)
+      #expect(hosts[1].status()?.hosts.map(\.id) == [1, 2, 3])
+      for host in NodeID(2)...3 { try await hosts[1].removeHost(5 - host) }
+    }
+  }
+
+  @Test func entriesThatWaitForTheDiskAreBoundedPerHost() async throws {
+    let window = 64 << 10
+    try await withHosts(configure: {
+      ($0.options.raft.inflightBytesMax, $0.options.raft.messageBytesMax) = (window, window)
+      $0.balancesLeaders = false
+    }) { hosts in
+      var (random, names) = (SplitMix64(seed: 1), (0..<64).map { "g\($0)" })
+      for name in names {
+        try await hosts[1].create(name, members: [1])
+        try await hosts[1].setMembers(of: name, to: [1, 2, 3])
+      }
+      let payload = Bytes((0..<window).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+      var received = 0
+      for name in names {
+        hosts.platform(of: 3).stalls[name] = [.writer: hosts.world.now + 100_000_000_000]
+        let index = try await hosts[1].group(name)!.append(payload)
+        try await hosts.sleep(for: .milliseconds(500))
+        if try await hosts[3].group(name)!.status()!.last.index >= index { received += 1 }
+      }
+      #expect((16...33).contains(received))
+      try await hosts.sleep(for: .seconds(120))
+      for name in names { #expect(try await entryCount(hosts[3], in: name) == 1) }
+    }
+  }
+
+  @Test func groupsThatWakeCannotTakeTheSameSpace() async throws {
+    try await withHosts(1, members: [1]) { hosts in
+      let platform = hosts.platform(of: 1)
+      platform.capacity = 48 << 20
+      var (random, logs) = (SplitMix64(seed: 1), [ReplicatedLog<Bytes>]())
+      let payload = Bytes((0..<200_000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+      for i in 0..<12 {
+        logs.append(try await hosts[1].create("g\(i)", members: [1]))
+        try await hosts.sleep(for: .seconds(3))
+      }
+      var last = [LogIndex](repeating: 0, count: logs.count)
+      for (i, log) in logs.enumerated() {
+        while let index = try? await log.append(payload) { last[i] = index }
+      }
+      #expect(platform.disks.values.allSatisfy { $0.diskFullErrors == 0 })
+      #expect(platform.disks.values.reduce(0) { $0 + $1.usedBytes } < 44 << 20)
+      for (log, index) in zip(logs, last) { try await log.trim(before: index + 1) }
+      try await hosts.sleep(for: .seconds(10))
+      for log in logs { try await log.append(payload) }
+    }
+  }
+
   @Test func groupsShareOneDiskAndRecoverFromFillingIt() async throws {
     try await withHosts(1, members: [1]) { hosts in
       let platform = hosts.platform(of: 1)

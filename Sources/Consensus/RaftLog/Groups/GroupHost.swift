@@ -52,7 +52,7 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
   ///
   /// - Throws: `LogError` if the directory is locked or belongs to another host, or `NodeError`.
   public func run() async throws {
-    let runtime = try prepare { try SystemPlatform(configuration) }
+    let runtime = try prepare(configuration.withAbsolutePath, on: SystemPlatform.init)
     try await withGracefulShutdownHandler {
       try await runPrepared()
     } onGracefulShutdown: {
@@ -64,7 +64,7 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
   public func withRunning<Result>(
     isolation: isolated (any Actor)? = #isolation, _ body: () async throws -> Result
   ) async throws -> Result {
-    let runtime = try prepare { try SystemPlatform(configuration) }
+    let runtime = try prepare(configuration.withAbsolutePath, on: SystemPlatform.init)
     async let running: Void = runPrepared()
     let result = await cancellable(body, isolation: isolation) {
       if case .failure? = await runtime.ending.resultUnlessCancelled() { true } else { false }
@@ -80,14 +80,17 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
     runtime?.stop()
   }
 
-  private func prepare(_ platform: () throws -> any HostPlatform) throws -> HostRuntime {
+  private func prepare(
+    _ configuration: HostConfiguration, on platform: (HostConfiguration) throws -> any HostPlatform
+  ) throws -> HostRuntime {
     guard !lifecycle.withLock({ exchange(&$0.hasRun, with: true) }) else {
       throw NodeError(
         code: .alreadyRun, message: "the host has already been run; create a new instance")
     }
     do {
       let runtime = try HostRuntime(
-        configuration, options: configuration.validated(), on: platform(), events: publisher,
+        configuration, options: configuration.validated(), on: platform(configuration),
+        events: publisher,
         factory: makeNode)
       preparation.succeed(runtime)
       if lifecycle.withLock({ $0.isStopRequested }) { runtime.stop() }
@@ -99,7 +102,9 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
     }
   }
 
-  package func prepare(on platform: any HostPlatform) throws { _ = try prepare { platform } }
+  package func prepare(on platform: any HostPlatform) throws {
+    _ = try prepare(configuration) { _ in platform }
+  }
   package func abandon() { runtime?.abandon() }
 
   package func runPrepared() async throws {
@@ -175,7 +180,7 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
   public func groups() async throws(GroupError) -> [GroupPlacement] {
     try await request { runtime in
       try await runtime.catchUp()
-      return runtime.directory.withLock { $0 }.groups.filter { !$0.isDeleted }.map(
+      return try runtime.readDirectory { $0 }.groups.filter { !$0.isDeleted }.map(
         GroupPlacement.init)
     }
   }
@@ -254,7 +259,7 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
     guard id != configuration.id else {
       throw GroupError(.invalidRequest, "host \(id) cannot remove itself; use another host")
     }
-    try await request { try await $0.changeHosts(.removeHost(id)) }
+    try await request { try await $0.removeHost(id) }
   }
 
   /// Calls `addHost`, `drainHost` and `removeHost`. After an error, it is safe to call again.

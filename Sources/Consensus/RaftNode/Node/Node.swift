@@ -498,6 +498,11 @@ extension Node {
   /// The last durable index, excluding entries that a pending truncation or snapshot installation
   /// will remove.
   package var durableIndex: LogIndex { min(core.durableIndex, engine.lastIndex) }
+  /// The size of the entries that wait in memory for the disk.
+  package var unsyncedBytes: Int {
+    let batches = state.entryCache.batches(from: durableIndex + 1, through: .max, bytesMax: .max)
+    return batches?.reduce(0) { $0 + $1.batch.bytes.count } ?? 0
+  }
   /// The term and vote that are stored on disk.
   package var durableState: HardState { engine.hardState }
   /// The loss record that is stored on disk.

@@ -180,10 +180,18 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       || monitor.isStateMachineStalled || monitor.isReaderStalled || isStopping
   }
 
+  private func requestGrant(for member: OpenMember, from host: any SharedHost)
+    -> (disk: Int, cache: Int)
+  {
+    host.grant(
+      usedBytes: member.node.fileBytes, liveBytes: member.node.budget.liveBytes,
+      unsyncedBytes: member.node.unsyncedBytes)
+  }
+
   private func renewGrant(after previous: Int = 0) {
     guard let member = stage.member, let sharedHost else { return }
     let used = member.node.fileBytes
-    let grant = sharedHost.grant(usedBytes: used, liveBytes: member.node.budget.liveBytes)
+    let grant = requestGrant(for: member, from: sharedHost)
     step(.limitCache(bytes: grant.cache))
     step(.capacityMeasured(grant.disk))
     // Another group can free the space that this one lacks.
@@ -304,6 +312,11 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     if peers.isAlone { peers.followClockStep(of: member) }
     guard !member.isStepping else { return member.postpone(event) }
     member.isStepping = true
+    // Other groups may have used the space that this one was granted before it slept.
+    if let sharedHost, member.node.isAsleep, event.canAddEntries {
+      let capacity = requestGrant(for: member, from: sharedHost).disk
+      member.postpone(exchange(&event, with: .capacityMeasured(capacity)))
+    }
     var next: [NodeEffect]? = member.step(event, at: host.now)
     while let effects = next.take() {
       for effect in consume effects {

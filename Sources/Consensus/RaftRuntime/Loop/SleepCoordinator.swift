@@ -114,3 +114,13 @@ final class SleepCoordinator: @unchecked Sendable {
 
   func resumeTasks() { for retry in exchange(&held, with: []) { retry() } }
 }
+
+extension NodeEvent {
+  var canAddEntries: Bool {
+    switch self {
+    case .propose: true
+    case .received(let packet, _): !packet.batches.isEmpty
+    default: false
+    }
+  }
+}

@@ -188,6 +188,20 @@ extension HostRuntime {
     }
   }
 
+  /// An operator stops a removed host, so the others must be a quorum without it.
+  func removeHost(_ host: NodeID) async throws {
+    try await catchUp()
+    let hosts = try readDirectory { $0.hosts.map(\.id) }
+    let down = hosts.filter { !network.isUp($0) }
+    guard !hosts.contains(host) || down.contains(host) || down.count < hosts.count / 2 else {
+      throw GroupError(
+        .unavailable,
+        "without host \(host), too few of the hosts \(hosts) would be reachable; first start or "
+          + "remove hosts \(down)")
+    }
+    try await changeHosts(.removeHost(host))
+  }
+
   func drain(_ host: NodeID, to target: NodeID?) async throws {
     try await catchUp()
     let unreachable = try readDirectory { $0.hosts.map(\.id) }.filter { !network.isUp($0) }

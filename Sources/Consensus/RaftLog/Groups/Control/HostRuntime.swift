@@ -76,7 +76,10 @@ final class HostRuntime: Sendable {
     disk = HostDisk(configuration, on: platform, logger: logger)
     network = HostNetwork(options, on: loop)
     budget = BargingMutex(
-      HostBudget(cacheBytes: configuration.cacheBytes, openGroupsMax: platform.openGroupsMax))
+      HostBudget(
+        cacheBytes: configuration.cacheBytes,
+        backlogBytes: configuration.options.raft.inflightBytesMax,
+        openGroupsMax: platform.openGroupsMax))
     // On a loop of the groups, the pace drops when they are busy.
     pacer = Pacer(on: platform.loops.last!)
     starts = Gate(on: loop, patience: short)

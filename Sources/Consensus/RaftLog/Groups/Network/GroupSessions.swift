@@ -219,6 +219,12 @@ final class GroupSessions: @unchecked Sendable {
       guard let group = delegate.acceptedGroup else { return }
       let packet = try Packet(decoding: payload, group: group)
       try Self.require(packet.envelope.from, is: peer.id)
+      // Each group's window would otherwise fill the memory of a slow host. The leader resends them.
+      if case .append = packet.envelope.message, !packet.batches.isEmpty,
+        replica.group != .directory, !replica.runtime.budget.withLock({ $0.acceptsEntries })
+      {
+        return delegate.receivedPartialFrame(peer.id, from: peer.incarnation)
+      }
       try delegate.received(packet, from: peer.incarnation)
     case .asleep:
       var reader = ByteReader(payload.span)

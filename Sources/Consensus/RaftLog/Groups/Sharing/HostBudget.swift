@@ -2,11 +2,12 @@
 ///
 /// A group *claims* its files, or its live data if that is more, as it is before a snapshot. Each
 /// group gets a margin in proportion to its claim, so all of them become full at about the same time,
-/// and each can still delete data then. The groups that are awake share the rest. When nothing is left,
-/// the host asks all groups to release the space that they can spare.
+/// and each can still delete data then. All groups share one half of the rest, and those that are awake
+/// *borrow* the other, so the grants never exceed the disk. When nothing is left, the host asks all
+/// groups to release the space that they can spare.
 package struct HostBudget: Sendable {
   package struct Account: Sendable {
-    fileprivate var (usedBytes, claimBytes) = (0, 0)
+    fileprivate var (usedBytes, claimBytes, borrowedBytes, unsyncedBytes) = (0, 0, 0, 0)
     fileprivate var isAwake = false
     package fileprivate(set) var keepsFilesOpen = false
 
@@ -18,15 +19,25 @@ package struct HostBudget: Sendable {
   /// The largest margin, as a share of the claim. A `SpaceBudget` is full below 10/54.
   private static let marginMax = 0.25
 
-  private let (cacheBytes, openGroupsMax): (Int, Int)
+  /// The number of groups whose entries can wait for the disk, if each has all that a leader sends.
+  private static let backlogsMax = 32
+
+  private let (cacheBytes, backlogBytes, openGroupsMax): (Int, Int, Int)
   /// The files of all groups and the free space, or nil if there is no limit.
   private var capacity: Int?
   package private(set) var usedBytes = 0
   private var (claimBytes, groupCount, awakeCount, openCount) = (0, 0, 0, 0)
+  /// The totals of the groups that are awake.
+  private var (borrowedBytes, unsyncedBytes) = (0, 0)
 
-  package init(cacheBytes: Int, openGroupsMax: Int) {
+  /// `backlogBytes` is what a leader sends to a follower without an acknowledgement.
+  package init(cacheBytes: Int, backlogBytes: Int, openGroupsMax: Int) {
     (self.cacheBytes, self.openGroupsMax) = (cacheBytes, openGroupsMax)
+    self.backlogBytes = min(backlogBytes, 8 << 20)
   }
+
+  /// Whether followers may receive further entries before the disk has taken some.
+  var acceptsEntries: Bool { unsyncedBytes < Self.backlogsMax * backlogBytes }
 
   /// Whether the margins would still suffice with one more group.
   package var hasRoomForGroup: Bool {
@@ -43,16 +54,22 @@ package struct HostBudget: Sendable {
   }
 
   package mutating func setAwake(_ isAwake: Bool, _ account: inout Account) {
-    if exchange(&account.isAwake, with: isAwake) != isAwake { awakeCount += isAwake ? 1 : -1 }
+    if exchange(&account.isAwake, with: isAwake) != isAwake { count(account, isAwake ? 1 : -1) }
     if account.keepsFilesOpen { openCount -= 1 }
     account.keepsFilesOpen = isAwake && openCount < openGroupsMax
     if account.keepsFilesOpen { openCount += 1 }
   }
 
-  /// Updates a group's claim, and returns its capacity and the size of its cache.
-  package mutating func grant(to account: inout Account, usedBytes used: Int, liveBytes: Int)
-    -> (disk: Int, cache: Int)
-  {
+  private mutating func count(_ account: Account, _ sign: Int) {
+    awakeCount += sign
+    borrowedBytes += sign * account.borrowedBytes
+    unsyncedBytes += sign * account.unsyncedBytes
+  }
+
+  /// Updates a group's claim, and returns its capacity and the size of its cache once it is awake.
+  package mutating func grant(
+    to account: inout Account, usedBytes used: Int, liveBytes: Int, unsyncedBytes: Int
+  ) -> (disk: Int, cache: Int) {
     let claim = max(used, liveBytes, 1)
     // The last measurement did not count the files of a group that was not running.
     if account.claimBytes == 0 {
@@ -61,14 +78,17 @@ package struct HostBudget: Sendable {
     usedBytes += used - exchange(&account.usedBytes, with: used)
     claimBytes += claim - exchange(&account.claimBytes, with: claim)
     setAwake(account.isAwake, &account)
-    let disk = capacity.map { capacity in
-      let spare = Double(capacity - claimBytes)
-      let margin = min(spare / Double(weight), Self.marginMax)
-      // One share stays free for a group that wakes.
-      let share = (spare - margin * Double(weight)) / Double(awakeCount + 1)
-      return max(claim + Int(margin * Double(claim + Self.claimBytesMin) + share), used)
-    }
-    return (disk ?? SpaceBudget.unlimited, cacheBytes / max(awakeCount, 1))
+    if account.isAwake { count(account, -1) }
+    defer { if account.isAwake { count(account, 1) } }
+    account.unsyncedBytes = min(unsyncedBytes, backlogBytes)
+    let cache = cacheBytes / (awakeCount + 1)
+    guard let capacity else { return (SpaceBudget.unlimited, cache) }
+    let spare = Double(capacity - claimBytes)
+    let margin = min(spare / Double(weight), Self.marginMax)
+    let half = Int(spare - margin * Double(weight)) / 2
+    account.borrowedBytes = max(min(half / (awakeCount + 1), half - borrowedBytes), 0)
+    let share = half / groupCount + account.borrowedBytes
+    return (max(claim + Int(margin * Double(claim + Self.claimBytesMin)) + share, used), cache)
   }
 
   package mutating func close(_ account: inout Account) {

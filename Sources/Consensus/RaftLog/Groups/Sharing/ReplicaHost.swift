@@ -103,10 +103,12 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
 
   func setAlarm(at time: Duration) { state.withLock { $0.alarm = min($0.alarm ?? time, time) } }
 
-  func grant(usedBytes: Int, liveBytes: Int) -> (disk: Int, cache: Int) {
+  func grant(usedBytes: Int, liveBytes: Int, unsyncedBytes: Int) -> (disk: Int, cache: Int) {
     state.withLock { state in
       runtime.budget.withLock {
-        var grant = $0.grant(to: &state.account, usedBytes: usedBytes, liveBytes: liveBytes)
+        var grant = $0.grant(
+          to: &state.account, usedBytes: usedBytes, liveBytes: liveBytes,
+          unsyncedBytes: unsyncedBytes)
         // Deleting a group needs the directory group, so that may use the margins of all.
         if group == .directory {
           grant.disk = max(grant.disk, usedBytes + $0.freeBytes + runtime.disk.floor.bytes)

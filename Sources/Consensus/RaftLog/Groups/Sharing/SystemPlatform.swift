@@ -2,6 +2,12 @@ import NIOCore
 import Synchronization
 import SystemPackage
 
+#if canImport(FoundationEssentials)
+  import FoundationEssentials
+#else
+  import Foundation
+#endif
+
 /// The production `HostPlatform`.
 final class SystemPlatform: HostPlatform {
   let loops: [any NodeHost]
@@ -52,6 +58,17 @@ final class SystemPlatform: HostPlatform {
     }
     for file in try POSIXDirectory(path: path).list() { try remove("\(path)/\(file.name)") }
     try directory.removeDirectory(name.string)
+  }
+}
+
+extension HostConfiguration {
+  /// Groups open their files by path, and the process may change its working directory.
+  var withAbsolutePath: HostConfiguration {
+    guard !directory.isEmpty else { return self }
+    var result = self
+    result.directory =
+      FilePath(FileManager.default.currentDirectoryPath).pushing(FilePath(directory)).string
+    return result
   }
 }
 
