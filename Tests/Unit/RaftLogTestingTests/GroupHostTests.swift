@@ -561,7 +561,7 @@ import Testing
         while let index = try? await log.append(payload) { last[i] = index }
       }
       #expect(platform.disks.values.allSatisfy { $0.diskFullErrors == 0 })
-      #expect(platform.disks.values.reduce(0) { $0 + $1.usedBytes } < 44 << 20)
+      #expect((20..<44).contains(platform.disks.values.reduce(0) { $0 + $1.usedBytes } >> 20))
       for (log, index) in zip(logs, last) { try await log.trim(before: index + 1) }
       try await hosts.sleep(for: .seconds(10))
       for log in logs { try await log.append(payload) }

@@ -57,6 +57,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   private var failure: NodeError?
   /// The reason with which requests are rejected once the node has stopped.
   private var haltReason = HaltReason.closed
+  /// The live data at the last `SharedHost.grant`.
+  private var grantedLiveBytes = 0
   /// Called once when the node has stopped, with nil after a clean shutdown.
   private let onStop: @Sendable ((any Error)?) -> Void
 
@@ -183,8 +185,9 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   private func requestGrant(for member: OpenMember, from host: any SharedHost)
     -> (disk: Int, cache: Int)
   {
-    host.grant(
-      usedBytes: member.node.fileBytes, liveBytes: member.node.budget.liveBytes,
+    grantedLiveBytes = member.node.budget.liveBytes
+    return host.grant(
+      usedBytes: member.node.fileBytes, liveBytes: grantedLiveBytes,
       unsyncedBytes: member.node.unsyncedBytes)
   }
 
@@ -312,8 +315,11 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     if peers.isAlone { peers.followClockStep(of: member) }
     guard !member.isStepping else { return member.postpone(event) }
     member.isStepping = true
-    // Other groups may have used the space that this one was granted before it slept.
-    if let sharedHost, member.node.isAsleep, event.canAddEntries {
+    // The grant lapses during a sleep, and a fast writer can use it up before its next renewal.
+    if let sharedHost, event.canAddEntries,
+      member.node.isAsleep
+        || member.node.budget.liveBytes > grantedLiveBytes + member.node.budget.report.stepBytes
+    {
       let capacity = requestGrant(for: member, from: sharedHost).disk
       member.postpone(exchange(&event, with: .capacityMeasured(capacity)))
     }

@@ -86,7 +86,8 @@ package struct HostBudget: Sendable {
     let spare = Double(capacity - claimBytes)
     let margin = min(spare / Double(weight), Self.marginMax)
     let half = Int(spare - margin * Double(weight)) / 2
-    account.borrowedBytes = max(min(half / (awakeCount + 1), half - borrowedBytes), 0)
+    // Something always remains for a group that wakes.
+    account.borrowedBytes = max(min(half / (awakeCount + 1), (half - borrowedBytes) / 2), 0)
     let share = half / groupCount + account.borrowedBytes
     return (max(claim + Int(margin * Double(claim + Self.claimBytesMin)) + share, used), cache)
   }
