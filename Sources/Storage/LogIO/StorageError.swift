@@ -40,6 +40,8 @@ public struct StorageError: Error, Hashable, Sendable {
   public let errno: Errno
   /// Whether a file was not found because the log has dropped it since it was scanned.
   package var wasDeletedByWriter = false
+  /// Whether the disk has space that only the next snapshot may use.
+  package var isSpaceReserved = false
   /// Whether `ENOSPC` means that the file system has no inode for another file.
   public internal(set) var isOutOfInodes = false
   /// The byte offset in the file, if the operation has one.
@@ -141,6 +143,8 @@ extension StorageError: CustomStringConvertible {
         "; not a regular file: move it so that the log can create its lock file"
       } else if wasDeletedByWriter {
         "; a concurrent trim, truncation or rewrite has deleted it, so read again"
+      } else if isSpaceReserved {
+        "; the free space is kept for the next snapshot, so save it and trim the log"
       } else if isOutOfInodes {
         "; the file system has no free inodes (df -i), so delete other files on it"
       } else if errno == .tooManyOpenFiles {

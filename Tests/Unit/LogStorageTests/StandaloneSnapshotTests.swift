@@ -58,6 +58,38 @@ import Testing
     #expect(try await replay(open(disk)) == Array(1...6))
   }
 
+  @Test(arguments: [false, true]) func fullLogCanSaveItsNextSnapshot(isReopened: Bool) async throws
+  {
+    disk.withDisk { $0.capacity = 1 << 20 }
+    var (log, random) = (try open(disk).base, SplitMix64(seed: 1))
+    func entry() -> [UInt8] { (0..<4000).map { _ in UInt8(truncatingIfNeeded: random.next()) } }
+    var state = (0..<20).map { _ in entry() }
+    func save() async throws {
+      try await log.saveSnapshot(through: log.bounds.lastIndex) { [state] writer in
+        for record in state { try writer.write(record: record) }
+      }
+    }
+    try await log.append(entry())
+    try await save()
+    if isReopened {
+      try await log.close()
+      log = try open(disk).base
+    }
+    let error = await logError {
+      while case let record = entry() {
+        try await log.append(record)
+        state.append(record)
+      }
+    }
+    #expect(error?.code == .diskFull && state.count > 40)
+    try await save()
+    try await log.trim(before: log.bounds.lastIndex + 1)
+    state = []
+    try await save()
+    try await log.append(entry())
+    try await log.close()
+  }
+
   @Test func snapshotLimitsTruncationAndTrimming() async throws {
     let log = try await populate(disk)
     #expect(await logError { try await log.base.truncate(after: 3) }?.firstIndex == 5)

@@ -2,7 +2,9 @@ import Dispatch
 import LogBuffers
 import LogFormat
 import LogIO
+import LogRecovery
 import Synchronization
+import SystemPackage
 
 /// A suspended task or a blocked thread that is waiting for a result.
 enum Waiter: Sendable {
@@ -65,6 +67,8 @@ final class LogDriver: Sendable {
     var waiters = WaiterTable()
     var latches = LatchQueue()
     var failedTickets = FailedTickets()
+    /// The newest snapshot, for whose successor the log leaves space.
+    var snapshot: (index: LogIndex, bytes: Int)?
     /// Whether the writer thread will poll the engine again without being woken.
     var writerIsAwake = true
     var backgroundIsAwake = true
@@ -286,12 +290,27 @@ final class LogDriver: Sendable {
     let deletion =
       lane == .writer ? executor.executor!.checkForDeletion(job.steps, now: monotonicNow()) : nil
     if let deletion { poison(afterDeletion: deletion.error) }
-    let failure = deletion ?? executor.executor!.execute(job.steps)
+    let refusal = lane == .background ? checkSpace(for: job) : nil
+    let failure = deletion ?? refusal ?? executor.executor!.execute(job.steps)
     let now = monotonicNow()
     return updateState { state in
       state.engine.completed(job.id, failure, now: now)
       return body(&state)
     }
+  }
+
+  /// Refuses a new segment that would take the space of the next snapshot, without which nothing could
+  /// be trimmed. As on a node, the state is assumed to grow by no more than the entries.
+  private func checkSpace(for job: DiskJob) -> StepFailure? {
+    guard case .create(let name, let bytes)? = job.steps.first,
+      DirectoryEvidence.FileNames.isPreallocated(name),
+      let next = state.withLock({ state in
+        state.snapshot.map { $0.bytes + state.engine.bytes(after: $0.index) + bytes }
+      }), let free = try? directory().freeBytes, free < next + bytes
+    else { return nil }
+    var error = StorageError(.allocate, path: "\(path)/\(name)", errno: .noSpace)
+    error.isSpaceReserved = true
+    return StepFailure(step: job.steps[0], error: error)
   }
 
   private func poison(afterDeletion error: StorageError) {

@@ -111,7 +111,7 @@ package final class StandaloneSnapshots: Sendable {
       guard error.isNotFound else { throw LogError(error) }
     }
     guard let newest else { return }
-    try recordSnapshot()
+    try recordSnapshot(newest)
     guard newest.index > driver.state.withLock({ $0.engine.lastIndex }) else { return }
     reporter.report(resetTo: newest)
     try driver.performBlocking { engine throws(LogError) in
@@ -120,7 +120,9 @@ package final class StandaloneSnapshots: Sendable {
   }
 
   /// Records in the manifest that the log has a snapshot, so that the loss of all snapshots shows.
-  private func recordSnapshot() throws(LogError) {
+  private func recordSnapshot(_ name: SnapshotName) throws(LogError) {
+    let bytes = try LogError.wrapping { try directory.open(name.description, .read).size() }
+    driver.state.withLock { $0.snapshot = (name.index, bytes) }
     try driver.performBlocking { engine throws(LogError) in try engine.recordSnapshot() ?? 0 }
   }
 
@@ -205,7 +207,7 @@ package final class StandaloneSnapshots: Sendable {
         throw classify(error, "save", name)
       }
       do throws(LogError) {
-        try recordSnapshot()
+        try recordSnapshot(name)
         try compact(behind: name)
       } catch {
         throw error.withUnknownOutcome
