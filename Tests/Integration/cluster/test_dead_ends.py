@@ -401,9 +401,13 @@ def test_stored_errors_of_transactions_stay_within_their_share(network):
     wait_for_space(node)
 
 
-def test_restart_admits_a_deletion_after_a_corrupt_record_has_stopped_the_cleaner(network):
+@pytest.mark.parametrize("expiring_keys", [0, 3000])
+def test_restart_admits_a_deletion_after_a_corrupt_record_has_stopped_the_cleaner(
+    network, expiring_keys
+):
     network.create(1, volume_bytes=32 * MIB)
     node = network.start(size=1)[1]
+    transact(node, *(f"SET key{i} v PX {1000 + 30 * i}" for i in range(expiring_keys)))
     fill(node, lambda: [("XADD", "queue", "*", "v", os.urandom(200_000))])
     node.call("RAFT", "SNAPSHOT")
     overwrite(node.log.segments()[0], 100_000, bytes(100))
@@ -411,6 +415,8 @@ def test_restart_admits_a_deletion_after_a_corrupt_record_has_stopped_the_cleane
         fill(node, lambda: [("DEL", os.urandom(size))])
     node.stop()
     node.start()
+    if expiring_keys:
+        time.sleep(2)  # An operator is slower than the expiry timer.
     network.wait_until(lambda: node.try_call("DEL", "queue"), "the stream is deleted")
     wait_for_space(node)
 

@@ -13,7 +13,9 @@ extension Leader {
       var report = ledger.report
       guard report.isLimited || report.isFull else { return .accept }
       if server.isCleanerBlocked { report.assumeCleanerIsBlocked(for: proposal.spaceUse) }
-      if server.log.last.index < noopIndex + 8 { report.allowFinalDeletions(proposal.spaceUse) }
+      if proposal.fence == nil, space.clientProposalCount < 8 {
+        report.allowFinalDeletions(proposal.spaceUse)
+      }
       let result = report.admission(
         of: proposal.spaceUse, bytes: proposal.bytes, stateBytes: proposal.stateBytes,
         pendingBytes: ledger.pendingBytes, batchBytesMax: server.options.proposalBatchBytesMax)

@@ -6,10 +6,13 @@ import LogFormat
 struct SpaceLedger {
   private(set) var report = SpaceReport()
   private(set) var pendingBytes = 0
+  /// The number of proposals without a fence, which the leader's own timers would have.
+  private(set) var clientProposalCount = 0
   /// The part of `pendingBytes` that belongs to the entries through `index`.
   private var mark: (index: LogIndex, bytes: Int) = (0, 0)
 
   mutating func reserve(_ proposal: Proposal) {
+    if proposal.fence == nil { clientProposalCount += 1 }
     let cost = report.cost(
       of: proposal.spaceUse, bytes: proposal.bytes, stateBytes: proposal.stateBytes)
     pendingBytes = min(pendingBytes + min(cost, SpaceBudget.unlimited), SpaceBudget.unlimited)
