@@ -132,13 +132,18 @@ struct RecoverQuorum: RaftlogCommand {
       try writeLog(recovery, id, at: peerAddress, in: staging)
     }
     let name = recovery.clusterName?.option ?? ""
+    let peers = peerAddress.isEmpty ? "" : " --peers \(id)=\(peerAddress)"
     print(
       """
       Created cluster \(group) in \(target).
       Start your application on that directory, with this node as its only member. For a server,
       run this command, adding any other options that it had before:
-        raftlog serve --id \(id) --data \(target) --peers \(id)=\(peerAddress) --client HOST:PORT\(name)
+        raftlog serve --id \(id) --data \(target)\(peers) --client HOST:PORT\(name)
       Replace HOST:PORT with the node's client address.
+      """)
+    guard !peerAddress.isEmpty else { return .clean }
+    print(
+      """
       Start further nodes with empty directories and --join \(peerAddress)\(name),
       then add them with `raftlog members add`.
       """)
