@@ -1,3 +1,4 @@
+import LogIO
 import LogStorage
 import SimulatedIO
 import SimulatedStorage
@@ -61,7 +62,10 @@ import Testing
   @Test(arguments: [false, true]) func fullLogCanSaveItsNextSnapshot(isReopened: Bool) async throws
   {
     disk.withDisk { $0.capacity = 1 << 20 }
-    var (log, random) = (try open(disk).base, SplitMix64(seed: 1))
+    func open(seed: UInt64) throws -> SegmentedLog {
+      try SegmentedLog.open(MeasuredDisk(disk), options: .tiny, seed: seed)
+    }
+    var (log, random) = (try open(seed: 1), SplitMix64(seed: 1))
     func entry() -> [UInt8] { (0..<4000).map { _ in UInt8(truncatingIfNeeded: random.next()) } }
     var state = (0..<20).map { _ in entry() }
     func save() async throws {
@@ -73,7 +77,7 @@ import Testing
     try await save()
     if isReopened {
       try await log.close()
-      log = try open(disk).base
+      log = try open(seed: 2)
     }
     let error = await logError {
       while case let record = entry() {
@@ -278,4 +282,14 @@ import Testing
     try disk.rename(SnapshotWriter.temporaryFileName, to: header.name.description)
     #expect(await logError { try open(disk) }?.code == .foreign)
   }
+}
+
+/// A disk that reports its free space.
+private final class MeasuredDisk: ForwardingDirectory {
+  private let disk: SharedDisk
+
+  init(_ disk: SharedDisk) { self.disk = disk }
+
+  var directory: any StorageDirectory { disk }
+  var freeBytes: UInt64 { disk.withDisk { $0.freeBytes } }
 }

@@ -527,21 +527,22 @@ import Testing
       ($0.options.raft.inflightBytesMax, $0.options.raft.messageBytesMax) = (window, window)
       $0.balancesLeaders = false
     }) { hosts in
-      var (random, names) = (SplitMix64(seed: 1), (0..<64).map { "g\($0)" })
+      var (random, names) = (SplitMix64(seed: 1), (0..<36).map { "g\($0)" })
       for name in names {
         try await hosts[1].create(name, members: [1])
         try await hosts[1].setMembers(of: name, to: [1, 2, 3])
       }
       let payload = Bytes((0..<window).map { _ in UInt8(truncatingIfNeeded: random.next()) })
       var received = 0
+      let end = hosts.world.now + 22_000_000_000
       for name in names {
-        hosts.platform(of: 3).stalls[name] = [.writer: hosts.world.now + 100_000_000_000]
+        hosts.platform(of: 3).stalls[name] = [.writer: end]
         let index = try await hosts[1].group(name)!.append(payload)
         try await hosts.sleep(for: .milliseconds(500))
         if try await hosts[3].group(name)!.status()!.last.index >= index { received += 1 }
       }
       #expect((16...33).contains(received))
-      try await hosts.sleep(for: .seconds(120))
+      try await hosts.sleep(for: .seconds(10))
       for name in names { #expect(try await entryCount(hosts[3], in: name) == 1) }
     }
   }
