@@ -2,6 +2,7 @@ import LogFormat
 import LogIO
 import LogRecovery
 import LogStorage
+import RaftClusterTools
 import RaftLog
 import TestSupport
 import Testing
@@ -39,6 +40,19 @@ import Testing
     var configuration = NodeConfiguration.forTests(path)
     configuration.options.engine = Self.options
     return Sum.node(configuration)
+  }
+
+  private func host(at path: String, snapshotEntries: UInt64? = nil) async throws
+    -> GroupHost<ReplicatedStateMachine<Sum>>
+  {
+    let (node, port) = (NodeConfiguration.forTests(path), try await LocalCluster.reservePorts(1)[0])
+    var configuration = HostConfiguration(id: 1, directory: path, hosts: [1: "127.0.0.1:\(port)"])
+    (configuration.logger, configuration.requestTimeout) = (node.logger, node.requestTimeout)
+    (configuration.options.engine, configuration.reserveBytes) = (Self.options, 0)
+    var snapshots = SnapshotPolicy()
+    snapshots.entries = snapshotEntries
+    configuration.options.snapshots = snapshots
+    return GroupHost(configuration) { Sum.node($0) }
   }
 
   private func withLog(at path: String, _ body: (TypedLog<Int>) async throws -> Void) async throws {
@@ -85,6 +99,43 @@ import Testing
     let new = try newestSnapshot(in: path).epochs.epochs
     #expect(old.epochs.count == 2 && new.starts(with: old.epochs))
     #expect(Set(new.map(\.id)).count == 3)
+  }
+
+  @Test func hostKeepsItsGroups() async throws {
+    let path = try copy("host")
+    _ = try newestSnapshot(in: "\(path)/directory")
+    let host = try await host(at: path)
+    try await host.withRunning {
+      let names = try await host.groups().map(\.group.name)
+      #expect(names == ["old", "new"])
+      #expect(try await host.group("old")?.perform(1000) == 1011)
+      #expect(try await host.group("new")?.perform(1000) == 1100)
+      #expect(try await host.create("deleted", members: [1]).perform(1000) == 1000)
+    }
+  }
+
+  @Test(.enabled(if: outputPath != nil)) func writeGoldenHost() async throws {
+    let path = "\(scratch.path)/host"
+    let first = try await host(at: path, snapshotEntries: 1)
+    try await first.withRunning {
+      try await first.create("old", members: [1]).perform(1)
+      try await first.create("deleted", members: [1]).perform(1)
+    }
+    let second = try await host(at: path)
+    try await second.withRunning {
+      try await second.group("old")?.perform(10)
+      try await second.create("new", members: [1]).perform(100)
+      try await second.delete("deleted")
+      try await second.setMembers(of: "new", to: [1])
+      // The log keeps these commands although they fail.
+      await #expect(throws: GroupError.self) { try await second.move("new", from: 1, to: 2) }
+      await #expect(throws: GroupError.self) { try await second.drainHost(1) }
+    }
+    for name in try FileManager.default.subpathsOfDirectory(atPath: path)
+    where name.hasSuffix("LOCK") {
+      try FileManager.default.removeItem(atPath: "\(path)/\(name)")
+    }
+    try FileManager.default.copyItem(atPath: path, toPath: "\(Self.outputPath!)/host")
   }
 
   @Test(.enabled(if: outputPath != nil)) func writeGoldenApplications() async throws {
