@@ -440,6 +440,21 @@ def test_deleting_a_corrupt_record_frees_a_log_that_useless_deletions_have_fille
     assert node.call("XLEN", "queue") == len(ids) - 21
 
 
+def test_status_shows_a_full_disk_while_a_corrupt_record_blocks_the_cleaner(cluster):
+    node = cluster.start("--log-max", 32 * MIB, size=1)[1]
+    node.call("XADD", "old", 1, "v", os.urandom(200_000))
+    node.call("RAFT", "SNAPSHOT")
+    overwrite(node.log.segments()[0], 100_000, bytes(100))
+    node.stop()
+    node.start()
+    wait_for_space(node)
+    fill(node, lambda: [("XADD", "capped", "MAXLEN", 1, "*", "v", os.urandom(200_000))])
+    assert node.status()["disk_full"] == "yes"
+    assert node.call("XDEL", "old", 1) == 1
+    cluster.wait_until(lambda: node.status()["disk_full"] == "no", "the cleaner has resumed")
+    wait_for_space(node)
+
+
 def test_records_that_a_recovery_has_lost_can_be_deleted_from_a_full_log(cluster):
     node = cluster.start("--log-max", 32 * MIB, size=1)[1]
     numbers = itertools.count(1)

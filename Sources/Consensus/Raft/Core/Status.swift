@@ -226,6 +226,14 @@ extension RaftCore {
     }
   }
 
+  /// Whether this node rejects growth because its cleaner cannot reclaim the promised space.
+  package var isFullUntilCleanerResumes: Bool {
+    guard server.isCleanerBlocked else { return false }
+    var report = server.space
+    report.assumeCleanerIsBlocked(for: .growth)
+    return report.admission(of: .growth, bytes: report.stepBytes) == .full
+  }
+
   /// Whether this node is a leader whose requests will have to wait unless it moves retained data.
   package var needsCleaning: Bool {
     switch role {

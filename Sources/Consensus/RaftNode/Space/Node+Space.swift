@@ -46,7 +46,9 @@ struct SpaceState {
 extension Node {
   package var budget: SpaceBudget { space.budget }
   /// Whether the node rejects growth for lack of disk space or quota.
-  package var isDiskFull: Bool { budget.report.isFull || space.hasWriteFailed }
+  package var isDiskFull: Bool {
+    budget.report.isFull || space.hasWriteFailed || core.isFullUntilCleanerResumes
+  }
   /// Whether the node is short of space, so that snapshots and uploads must not be delayed.
   package var isLowOnSpace: Bool {
     budget.isShort || budget.needsSnapshot || sender.needsFreshSnapshot || !allFilesFit
