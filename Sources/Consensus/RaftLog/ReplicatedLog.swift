@@ -217,10 +217,11 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   {
     try await request(name) { (runtime) throws(ReplicatedLogError) in
       // A trim that removes nothing would only use up the space for those that do.
-      if case .trim(let index, _) = command, fence == nil,
+      if case .trim(let index, _) = command,
         try await runtime.appliedState(.local).retention?.removesEntries(before: index) == false,
         try await runtime.appliedState(.linearizable).retention?.removesEntries(before: index)
-          == false
+          == false,
+        fence == nil || fence == leadershipPublisher.current.term
       {
         return
       }

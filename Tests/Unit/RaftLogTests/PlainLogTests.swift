@@ -25,9 +25,10 @@ import Testing
   /// Takes two snapshots on each running node, which deletes all segments that are not retained.
   private func compact() async throws {
     for _ in 1...2 {
-      // A trim with a fence appends an entry even if it removes nothing.
+      // This appends an entry that changes nothing.
       let leader = cluster[try cluster.leader()]
-      try await leader.trim(before: 0, fence: leader.status()?.term)
+      let policy = try await leader.retention
+      try await leader.setRetention(bytes: policy.bytes, age: policy.age)
       for id in cluster.nodes where cluster.isUp(id) {
         _ = try await cluster[id].bounds
         try await cluster[id].takeSnapshot()
@@ -40,6 +41,24 @@ import Testing
       let bounds = try await cluster[1].bounds
       #expect(bounds.isEmpty && bounds.lastIndex == 0)
       #expect(try await cluster[1].entries().values() == [])
+    }
+  }
+
+  @Test func trimThatRemovesNothingAppendsNothingButChecksItsFence() async throws {
+    try await cluster.run {
+      let first = try await append(1...3)[0]
+      try await cluster[1].trim(before: first)
+      let leader = cluster[try cluster.leader()]
+      let before = try #require(try await leader.status())
+      for id in cluster.nodes {
+        try await cluster[id].trim(before: first)
+        try await cluster[id].trim(before: first, fence: before.term)
+        let error = await requestError {
+          try await cluster[id].trim(before: first, fence: before.term - 1)
+        }
+        #expect(error?.code == .fenced)
+      }
+      #expect(try await leader.status()?.commit == before.commit)
     }
   }
 
