@@ -144,7 +144,7 @@ extension StorageError: CustomStringConvertible {
       } else if wasDeletedByWriter {
         "; a concurrent trim, truncation or rewrite has deleted it, so read again"
       } else if isSpaceReserved {
-        "; the free space is kept for the next snapshot, so save it and trim the log"
+        "; the free space is kept for the next snapshot, so save it and trim the log, or add space"
       } else if isOutOfInodes {
         "; the file system has no free inodes (df -i), so delete other files on it"
       } else if errno == .tooManyOpenFiles {

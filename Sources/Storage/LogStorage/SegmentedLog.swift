@@ -478,6 +478,9 @@ public final class SegmentedLog: Sendable {
       try snapshots.validateTrim(through: last, of: engine.manifest)
       return try engine.compact(through: last)
     }
+    guard snapshots.newest != nil else { return }
+    // The snapshots' own queue would make the trim wait for a save.
+    try await BlockingQueue().run { [snapshots] in snapshots.removeObsolete() }
   }
 
   /// Makes a new or empty log continue at an index, as if all earlier entries had been trimmed.

@@ -1,3 +1,4 @@
+import LogFormat
 import LogIO
 import LogStorage
 import SimulatedIO
@@ -59,39 +60,74 @@ import Testing
     #expect(try await replay(open(disk)) == Array(1...6))
   }
 
-  @Test(arguments: [false, true]) func fullLogCanSaveItsNextSnapshot(isReopened: Bool) async throws
-  {
+  @Test(arguments: [false, true], [false, true])
+  func fullLogCanSaveItsNextSnapshot(isFirst: Bool, isReopened: Bool) async throws {
     disk.withDisk { $0.capacity = 1 << 20 }
     func open(seed: UInt64) throws -> SegmentedLog {
       try SegmentedLog.open(MeasuredDisk(disk), options: .tiny, seed: seed)
     }
     var (log, random) = (try open(seed: 1), SplitMix64(seed: 1))
     func entry() -> [UInt8] { (0..<4000).map { _ in UInt8(truncatingIfNeeded: random.next()) } }
-    var state = (0..<20).map { _ in entry() }
+    var state = (0..<(isFirst ? 1 : 20)).map { _ in entry() }
     func save() async throws {
       try await log.saveSnapshot(through: log.bounds.lastIndex) { [state] writer in
         for record in state { try writer.write(record: record) }
       }
     }
-    try await log.append(entry())
-    try await save()
+    try await log.append(state[0])
+    if !isFirst { try await save() }
     if isReopened {
       try await log.close()
       log = try open(seed: 2)
     }
+    if isFirst { #expect(try await log.loadSnapshot { _, index in index } == nil) }
     let error = await logError {
       while case let record = entry() {
         try await log.append(record)
         state.append(record)
       }
     }
-    #expect(error?.code == .diskFull && state.count > 40)
+    #expect(error?.code == .diskFull && state.count > (isFirst ? 21 : 40))
     try await save()
     try await log.trim(before: log.bounds.lastIndex + 1)
     state = []
     try await save()
     try await log.append(entry())
     try await log.close()
+  }
+
+  @Test(arguments: [24, 48, 96]) func savingAndTrimmingEndsALackOfSpace(freeKiB: Int) async throws {
+    var options = LogOptions.tiny
+    (options.engine.initialSegmentBytes, options.engine.segmentBytes) = (16 << 10, 256 << 10)
+    var random = SplitMix64(seed: 1)
+    let log = try SegmentedLog.open(MeasuredDisk(disk), options: options, seed: 1)
+    func append() async throws {
+      try await log.append((0..<3000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+    }
+    func saveAndTrim() async throws {
+      try await log.saveSnapshot(0, through: log.bounds.lastIndex)
+      try await log.trim(before: log.bounds.lastIndex + 1)
+    }
+    for _ in 0..<40 { try await append() }
+    try await saveAndTrim()
+    disk.withDisk { $0.capacity = $0.usedBytes + freeKiB << 10 }
+    for _ in 0..<400 where (try? await append()) == nil {
+      try await saveAndTrim()
+      try await append()
+    }
+    try await log.close()
+  }
+
+  @Test func trimRemovesTheFallbackOnceItCannotBeReplayed() async throws {
+    let log = try await populate(disk)
+    func indices() throws -> [LogIndex] {
+      try disk.list().compactMap { SnapshotName($0.name)?.index }.sorted()
+    }
+    try await log.trim(before: 3)
+    #expect(try indices() == [2, 4])
+    try await log.trim(before: 4)
+    #expect(try indices() == [4])
+    #expect(try await replay(log) == Array(1...6))
   }
 
   @Test func snapshotLimitsTruncationAndTrimming() async throws {
@@ -124,8 +160,11 @@ import Testing
 
   @Test func missingSnapshotNeverYieldsPartialState() async throws {
     var log = try await populate(disk)
+    // A crash can come between the trim and its removal of the fallback.
+    try disk.rename("snapshot-2-0", to: "hidden")
     try await log.trim(before: 5)
     try await log.base.close()
+    try disk.rename("hidden", to: "snapshot-2-0")
     try disk.remove("snapshot-4-0")
     #expect(await logError { try open(disk) }?.code == .lost)
     try disk.remove("snapshot-2-0")

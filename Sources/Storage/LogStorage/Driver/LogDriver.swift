@@ -67,7 +67,8 @@ final class LogDriver: Sendable {
     var waiters = WaiterTable()
     var latches = LatchQueue()
     var failedTickets = FailedTickets()
-    /// The newest snapshot, for whose successor the log leaves space.
+    /// The newest snapshot, for whose successor the log leaves space. It is `(0, 0)` if the
+    /// application has looked for one and found none.
     var snapshot: (index: LogIndex, bytes: Int)?
     /// Whether the writer thread will poll the engine again without being woken.
     var writerIsAwake = true
@@ -304,9 +305,9 @@ final class LogDriver: Sendable {
   private func checkSpace(for job: DiskJob) -> StepFailure? {
     guard case .create(let name, let bytes)? = job.steps.first,
       DirectoryEvidence.FileNames.isPreallocated(name),
-      let next = state.withLock({ state in
-        state.snapshot.map { $0.bytes + state.engine.bytes(after: $0.index) + bytes }
-      }), let free = try? directory().freeBytes, free < next + bytes
+      let kept = state.withLock({ state in
+        state.snapshot.map { $0.bytes + state.engine.bytesAtNextRoll(after: $0.index) }
+      }), let free = try? directory().freeBytes, free < kept + 2 * bytes
     else { return nil }
     var error = StorageError(.allocate, path: "\(path)/\(name)", errno: .noSpace)
     error.isSpaceReserved = true

@@ -195,6 +195,14 @@ package struct LogEngine: ~Copyable {
     return bytes
   }
 
+  /// Returns a bound on the stored size of the entries after `index` once the active segment has
+  /// ended. If all entries are trimmed, it is negative, because that segment is then deleted.
+  func bytesAtNextRoll(after index: LogIndex) -> Int {
+    guard firstIndex <= writtenIndex else { return -appender.end.offset }
+    guard index < writtenIndex else { return 0 }
+    return bytes(after: index) + appender.record.capacity - appender.end.offset
+  }
+
   /// Returns the index at which approximately the last `bytes` bytes of the log begin.
   ///
   /// The method selects whole segments, newest first, as long as their total size does not exceed

@@ -261,14 +261,23 @@ package final class StandaloneSnapshots: Sendable {
 
   /// Trims the log through the snapshot before `name`, and removes those that cannot be replayed.
   private func compact(behind name: SnapshotName) throws(LogError) {
-    let files = try LogError.wrapping { try directory.list() }
-    let older = files.filter(\.isRegular).compactMap { SnapshotName($0.name) }.filter { $0 < name }
-    guard let fallback = older.max() else { return }
+    guard let fallback = try names(before: name).max() else { return }
     try driver.performBlocking { engine throws(LogError) in
       try engine.compact(through: fallback.index)
     }
+    removeObsolete()
+  }
+
+  /// Removes the older snapshots that cannot be replayed. This blocks.
+  func removeObsolete() {
+    guard let newest, let older = try? names(before: newest) else { return }
     let first = driver.state.withLock { $0.engine.firstIndex }
     for name in older where name.index + 1 < first { remove(name.description) }
+  }
+
+  private func names(before name: SnapshotName) throws(LogError) -> [SnapshotName] {
+    let files = try LogError.wrapping { try directory.list() }
+    return files.filter(\.isRegular).compactMap { SnapshotName($0.name) }.filter { $0 < name }
   }
 
   /// Removes an unneeded file. If that fails, the next save tries again.
@@ -289,7 +298,10 @@ package final class StandaloneSnapshots: Sendable {
     try await run { [self] cancellation throws(LogError) -> Value? in
       guard let name = newest else {
         let first = driver.state.withLock { $0.engine.firstIndex }
-        if first == 1 { return nil }
+        if first == 1 {
+          driver.state.withLock { $0.snapshot = (0, 0) }
+          return nil
+        }
         throw LogError(
           .lost,
           "\(driver.path) has no snapshot, but the entries before \(first) were trimmed; put "
