@@ -96,6 +96,27 @@ import Testing
     try await log.close()
   }
 
+  @Test func stateThatGrowsUntilTheDiskIsFullCanAlwaysBeSaved() async throws {
+    disk.withDisk { $0.capacity = 2 << 20 }
+    var options = LogOptions.tiny
+    (options.engine.initialSegmentBytes, options.engine.segmentBytes) = (128 << 10, 128 << 10)
+    let log = try SegmentedLog.open(MeasuredDisk(disk), options: options, seed: 1)
+    var (state, random, savedCount) = ([[UInt8]](), SplitMix64(seed: 1), -1)
+    while exchange(&savedCount, with: state.count) < state.count {
+      try await log.saveSnapshot(through: log.bounds.lastIndex) { [state] writer in
+        for record in state { try writer.write(record: record) }
+      }
+      try await log.trim(before: log.bounds.lastIndex + 1)
+      while case let record = (0..<7900).map({ _ in UInt8(truncatingIfNeeded: random.next()) }),
+        (try? await log.append(record)) != nil
+      {
+        state.append(record)
+      }
+    }
+    #expect(state.count > 75)
+    try await log.close()
+  }
+
   @Test(arguments: [24, 48, 96]) func savingAndTrimmingEndsALackOfSpace(freeKiB: Int) async throws {
     var options = LogOptions.tiny
     (options.engine.initialSegmentBytes, options.engine.segmentBytes) = (16 << 10, 256 << 10)

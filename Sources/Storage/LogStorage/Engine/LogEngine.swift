@@ -195,12 +195,10 @@ package struct LogEngine: ~Copyable {
     return bytes
   }
 
-  /// Returns a bound on the stored size of the entries after `index` once the active segment has
-  /// ended. If all entries are trimmed, it is negative, because that segment is then deleted.
+  /// Returns a bound on the stored size of the entries after `index` when the active segment ends.
   func bytesAtNextRoll(after index: LogIndex) -> Int {
-    guard firstIndex <= writtenIndex else { return -appender.end.offset }
-    guard index < writtenIndex else { return 0 }
-    return bytes(after: index) + appender.record.capacity - appender.end.offset
+    let written = max(index, firstIndex - 1) < writtenIndex ? bytes(after: index) : 0
+    return written + (allocator.isAwaited ? 0 : appender.record.capacity - appender.end.offset)
   }
 
   /// Returns the index at which approximately the last `bytes` bytes of the log begin.
