@@ -71,6 +71,31 @@ import Testing
     }
   }
 
+  @Test func balancingWakesGroupsNoFasterThanTheySleepAgain() async throws {
+    let hosts = try Hosts(hosts: 3) {
+      var configuration = $0
+      (configuration.idleTimeout, configuration.transfersMax) = (.seconds(5), 1)
+      return GroupHost(configuration) { ReplicatedLog(configuration: $0) }
+    }
+    try await hosts.run(timeout: .seconds(1000)) {
+      for i in 0..<54 { try await hosts[1].create("g\(i)", members: [1, 2, 3]) }
+      hosts.kill(3)
+      try await hosts.sleep(for: .seconds(20))
+      try hosts.restart(3)
+      var awakeCounts: [Int] = []
+      while hosts[3].status()?.leaderCount ?? 0 < 17 {
+        try await hosts.sleep(for: .milliseconds(500))
+        let status = hosts[1].status()!
+        if hosts[3].status()!.leaderCount > 0 {
+          awakeCounts.append(status.replicas.count { $0.state == .awake })
+        }
+      }
+      // The return of the host has woken all groups. After that, each giver wakes one at a time.
+      let later = awakeCounts.drop { $0 > 2 }
+      #expect(later.count > 10 && later.max() == 2, "\(awakeCounts)")
+    }
+  }
+
   @Test func sleepingGroupsAddNoTimersOrMessages() async throws {
     try await withHosts { hosts in
       func idleCost() async throws -> Int {

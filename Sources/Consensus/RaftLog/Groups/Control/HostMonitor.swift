@@ -8,8 +8,6 @@ import Synchronization
 /// All state is confined to the first event loop.
 final class HostMonitor: @unchecked Sendable {
   private static let ticksPerRound = 5
-  /// The most transfers of leadership in a round.
-  private static let transfersMax = 200
   /// The most replicas whose logs a round looks for.
   private static let fileChecksMax = 50
 
@@ -19,6 +17,8 @@ final class HostMonitor: @unchecked Sendable {
   private var (tickCount, nextCheck) = (0, 0)
   private var probeStart: Duration?
   private var load = HostLink.Load()
+  /// A transfer is in progress until its group has a leader and, if it slept before, sleeps again.
+  private var transfers: [GroupIdentity: (wasAsleep: Bool, deadline: Duration)] = [:]
 
   init(of runtime: HostRuntime) {
     self.runtime = runtime
@@ -131,11 +131,20 @@ final class HostMonitor: @unchecked Sendable {
     guard let least = counts.values.min(), sheds || initial > least + 1 else { return }
     // The counts take a round to arrive. The order is random, because some transfers always fail.
     guard tickCount % (2 * Self.ticksPerRound) == 1 else { return }
+    let now = runtime.loop.now
+    transfers = transfers.filter { group, transfer in
+      guard now < transfer.deadline, let supervisor = runtime.supervisor(of: group.generation)
+      else { return false }
+      return supervisor.successor != nil
+        || supervisor.replica?.state.withLock {
+          !$0.isAsleep && (transfer.wasAsleep || $0.leadership?.leader == nil)
+        } == true
+    }
     var (own, random) = (initial, SplitMix64(seed: runtime.loop.nextRandom()))
     for replica in status.replicas.filter({ $0.leadership?.isLeader == true }).shuffled(
       using: &random)
     {
-      guard initial - own < Self.transfersMax else { return }
+      guard transfers.count < runtime.configuration.transfersMax else { return }
       let members = runtime.directory.withLock { $0.record(of: replica.group)?.hosts } ?? []
       guard let supervisor = runtime.supervisor(of: replica.group.generation),
         let host = members.filter({ counts[$0] != nil }).min(by: { counts[$0]! < counts[$1]! }),
@@ -144,6 +153,7 @@ final class HostMonitor: @unchecked Sendable {
       // The other members are likely to give to the same host.
       counts[host]! += max(members.count - 1, 1)
       own -= 1
+      transfers[replica.group] = (replica.state == .asleep, now + runtime.electionTimeout * 20)
       supervisor.successor = host
       supervisor.signal()
     }
