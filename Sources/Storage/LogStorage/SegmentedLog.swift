@@ -220,6 +220,7 @@ public final class SegmentedLog: Sendable {
       driver, newest: selector?.newest?.name, seed: random.next(), reporter: reporter)
     let log = SegmentedLog(driver: driver, snapshots: snapshots, findings: findings)
     try snapshots.recover()
+    driver.checkActiveSegment()
     return log
   }
 

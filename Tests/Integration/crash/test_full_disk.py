@@ -3,6 +3,7 @@
 import errno
 import hashlib
 import os
+import shutil
 import signal
 
 import pytest
@@ -89,4 +90,23 @@ def test_log_survives_a_full_disk_and_resumes_when_space_is_freed(disk):
     # Compaction works on the full disk and frees enough space to append.
     raftlog("trim", "--data", log, "--through", first_full)
     assert check_entries(log, lines_then_filler, first=first_full + 1) == last
+    log.append(["more"])
+
+
+def test_log_can_be_trimmed_after_crashes_have_filled_the_disk(disk):
+    """Each recovery adds a segment, which must not take entries that need another recovery."""
+    log, stored = Log(disk / "log"), 0
+    (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - 12 * MIB))
+    is_full = False
+    for _ in range(100):
+        writer = log.writer()
+        for _ in range(4):
+            index = writer.try_send(os.urandom(70_000).hex())
+            stored, is_full = max(stored, index or 0), is_full or not index
+        writer.process.kill()
+        writer.wait()
+        if is_full:
+            break
+    assert is_full and stored > 10
+    raftlog("trim", "--data", log, "--through", stored)
     log.append(["more"])

@@ -117,6 +117,16 @@ import Testing
     try await log.close()
   }
 
+  @Test func logThatKeepsSpaceForASnapshotCanBeTruncated() async throws {
+    disk.withDisk { $0.capacity = 1 << 20 }
+    let log = try SegmentedLog.open(MeasuredDisk(disk), options: .tiny, seed: 1)
+    try await log.saveSnapshot(0, through: 0)
+    while (try? await log.append("entry".utf8)) != nil {}
+    try await log.truncate(after: 1)
+    try await log.append("entry".utf8)
+    try await log.close()
+  }
+
   @Test(arguments: [24, 48, 96]) func savingAndTrimmingEndsALackOfSpace(freeKiB: Int) async throws {
     var options = LogOptions.tiny
     (options.engine.initialSegmentBytes, options.engine.segmentBytes) = (16 << 10, 256 << 10)

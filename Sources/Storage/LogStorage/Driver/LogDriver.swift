@@ -300,18 +300,26 @@ final class LogDriver: Sendable {
     }
   }
 
-  /// Refuses a new segment that would take the space of the next snapshot, without which nothing could
-  /// be trimmed. As on a node, the state is assumed to grow by no more than the entries.
+  /// Refuses a new segment that would take the space of a recovery or of the next snapshot. Without
+  /// those, nothing could be trimmed.
   private func checkSpace(for job: DiskJob) -> StepFailure? {
     guard case .create(let name, let bytes)? = job.steps.first,
-      DirectoryEvidence.FileNames.isPreallocated(name),
-      let kept = state.withLock({ state in
-        state.snapshot.map { $0.bytes + state.engine.bytesAtNextRoll(after: $0.index) }
-      }), let free = try? directory().freeBytes, free < kept + 2 * bytes
+      DirectoryEvidence.FileNames.isPreallocated(name), lacksSpace(adding: bytes)
     else { return nil }
     var error = StorageError(.allocate, path: "\(path)/\(name)", errno: .noSpace)
-    error.isSpaceReserved = true
+    error.isSpaceReserved = state.withLock { $0.snapshot != nil }
     return StepFailure(step: job.steps[0], error: error)
+  }
+
+  /// Applies the same rule to a segment that recovery has left active. Otherwise each crash would
+  /// provide another one.
+  func checkActiveSegment() {
+    if lacksSpace(adding: 0) { state.withLock { $0.engine.appender.refusesEntries = true } }
+  }
+
+  private func lacksSpace(adding bytes: Int) -> Bool {
+    let required = state.withLock { $0.engine.requiredBytes(adding: bytes, snapshot: $0.snapshot) }
+    return required > bytes && (try? directory().freeBytes) ?? .max < required
   }
 
   private func poison(afterDeletion error: StorageError) {

@@ -25,6 +25,25 @@ extension LogEngine {
     return queue.pendingBytes + write.bytes.count
   }
 
+  /// Returns the free space that a standalone log needs in order to fill its active segment and a
+  /// new one of `segmentBytes`.
+  ///
+  /// It must still be able to recover from a crash, and to save the successor of `snapshot`. As on a
+  /// node, the state is assumed to grow by no more than the entries.
+  func requiredBytes(adding segmentBytes: Int, snapshot: (index: LogIndex, bytes: Int)?) -> Int {
+    switch queue.first {
+    // These requests delete entries.
+    case .truncate, .reset:
+      if allocator.isAwaited, segmentBytes <= options.initialSegmentBytes { return 0 }
+    default: break
+    }
+    let recovery = reserve.exists ? 0 : min(reserve.bytes, 2 * options.initialSegmentBytes)
+    guard let (index, snapshotBytes) = snapshot else { return segmentBytes + recovery }
+    let written = max(index, firstIndex - 1) < writtenIndex ? bytes(after: index) : 0
+    let unwritten = segmentBytes + (allocator.isAwaited ? 0 : appender.bytesFree)
+    return segmentBytes + recovery + snapshotBytes + written + unwritten
+  }
+
   /// Holds back `bytes` of disk space in a file, or releases that space if `bytes` is 0.
   package mutating func setHeadroom(bytes: Int) {
     guard !isClosing, headroom.request(bytes: bytes) else { return }

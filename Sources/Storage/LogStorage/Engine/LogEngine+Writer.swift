@@ -45,10 +45,11 @@ extension LogEngine {
   private mutating func job(for item: PendingWrite) -> DiskJob? {
     switch item {
     case .batch, .encoded:
+      if appender.refusesEntries { return rollJob(requiredBytes: item.batchBytes!) }
       return frameJob(requiredBytes: item.batchBytes!, truncateAfter: nil)
     case .truncate(let index, let ticket):
       if index < appender.record.previousIndex { return truncateSegmentsJob(after: index, ticket) }
-      if let bytes = queue.second?.batchBytes, activeSegmentHasSpace(for: bytes) {
+      if let bytes = queue.second?.batchBytes, activeSegmentTakesBatch(of: bytes) {
         return frameJob(requiredBytes: bytes, truncateAfter: index)
       }
       if index == appender.end.index { return syncJob(ticket: ticket) }
@@ -85,7 +86,7 @@ extension LogEngine {
     var write: FramedWrite
     var item = queue.removeFirst()
     tickets = item.tickets
-    if truncateAfter != nil, let bytes = queue.first?.batchBytes, activeSegmentHasSpace(for: bytes)
+    if truncateAfter != nil, let bytes = queue.first?.batchBytes, activeSegmentTakesBatch(of: bytes)
     {
       item = queue.removeFirst()
       tickets = tickets.lowerBound...item.tickets.upperBound
@@ -151,6 +152,10 @@ extension LogEngine {
   /// Returns whether the active segment is writable and has space for a frame of `bytes`.
   private func activeSegmentHasSpace(for bytes: Int) -> Bool {
     bytes <= appender.bytesFree && !appender.isTainted
+  }
+
+  private func activeSegmentTakesBatch(of bytes: Int) -> Bool {
+    activeSegmentHasSpace(for: bytes) && !appender.refusesEntries
   }
 
   /// Erases a failed write by zeroing the first page of each of its frames and syncing the segment.

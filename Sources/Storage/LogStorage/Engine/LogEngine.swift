@@ -195,12 +195,6 @@ package struct LogEngine: ~Copyable {
     return bytes
   }
 
-  /// Returns a bound on the stored size of the entries after `index` when the active segment ends.
-  func bytesAtNextRoll(after index: LogIndex) -> Int {
-    let written = max(index, firstIndex - 1) < writtenIndex ? bytes(after: index) : 0
-    return written + (allocator.isAwaited ? 0 : appender.record.capacity - appender.end.offset)
-  }
-
   /// Returns the index at which approximately the last `bytes` bytes of the log begin.
   ///
   /// The method selects whole segments, newest first, as long as their total size does not exceed

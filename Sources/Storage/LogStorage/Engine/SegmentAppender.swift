@@ -62,6 +62,8 @@ struct SegmentAppender {
   private(set) var isCorrupt = false
   /// Whether the log rolls as soon as another segment is ready, in order to free space.
   var isEnding = false
+  /// Whether further entries must wait for another segment.
+  var refusesEntries = false
 
   init(_ active: ActiveSegment, group: UID) {
     record = active.record

@@ -300,6 +300,7 @@ package final class StandaloneSnapshots: Sendable {
         let first = driver.state.withLock { $0.engine.firstIndex }
         if first == 1 {
           driver.state.withLock { $0.snapshot = (0, 0) }
+          driver.checkActiveSegment()
           return nil
         }
         throw LogError(
