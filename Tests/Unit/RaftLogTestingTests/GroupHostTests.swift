@@ -71,10 +71,31 @@ import Testing
     }
   }
 
+  @Test func electionsAfterAFailureSlowDownWhileManyGroupsAreAwake() async throws {
+    let hosts = try Hosts(hosts: 3) {
+      var configuration = $0
+      configuration.wakeUpsMax = 5
+      return GroupHost(configuration) { ReplicatedLog(configuration: $0) }
+    }
+    try await hosts.run(timeout: .seconds(1000)) {
+      for i in 0..<150 { try await hosts[1].create("g\(i)", members: [1, 2, 3]) }
+      try await hosts.sleep(for: .seconds(20))
+      try #require(hosts[3].status()!.leaderCount >= 49)
+      hosts.kill(3)
+      var awakeCounts: [Int] = []
+      for _ in 0..<100 {
+        try await hosts.sleep(for: .milliseconds(100))
+        awakeCounts.append(hosts[1].status()!.replicas.count { $0.state == .awake })
+      }
+      #expect(awakeCounts.max()! <= 35, "\(awakeCounts)")
+      #expect(hosts[1].status()!.replicas.allSatisfy { [1, 2].contains($0.leadership?.leader) })
+    }
+  }
+
   @Test func balancingWakesGroupsNoFasterThanTheySleepAgain() async throws {
     let hosts = try Hosts(hosts: 3) {
       var configuration = $0
-      (configuration.idleTimeout, configuration.transfersMax) = (.seconds(5), 1)
+      (configuration.idleTimeout, configuration.wakeUpsMax) = (.seconds(5), 1)
       return GroupHost(configuration) { ReplicatedLog(configuration: $0) }
     }
     try await hosts.run(timeout: .seconds(1000)) {

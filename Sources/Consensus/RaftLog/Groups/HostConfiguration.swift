@@ -30,9 +30,9 @@ public struct HostConfiguration: Sendable {
   public var reserveBytes = 16 << 20
   /// Whether this host transfers leaderships to hosts that have fewer. The default is `true`.
   public var balancesLeaders = true
-  /// The most such transfers in progress. Each wakes a group, and too many of those overload the
-  /// hosts, which then lose further leaders.
-  package var transfersMax = 200
+  /// The most groups that the host itself keeps awake, for transfers or for elections. Too many of
+  /// those overload the hosts, which then lose further leaders.
+  package var wakeUpsMax = 200
   /// The names of groups whose replicas do not start, for example because their state machines trap.
   public var disabledGroups: Set<String> = []
   /// See `NodeConfiguration.clusterName`. Each group has its own name as its cluster name.

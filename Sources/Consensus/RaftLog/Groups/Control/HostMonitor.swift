@@ -144,7 +144,7 @@ final class HostMonitor: @unchecked Sendable {
     for replica in status.replicas.filter({ $0.leadership?.isLeader == true }).shuffled(
       using: &random)
     {
-      guard transfers.count < runtime.configuration.transfersMax else { return }
+      guard transfers.count < runtime.configuration.wakeUpsMax else { return }
       let members = runtime.directory.withLock { $0.record(of: replica.group)?.hosts } ?? []
       guard let supervisor = runtime.supervisor(of: replica.group.generation),
         let host = members.filter({ counts[$0] != nil }).min(by: { counts[$0]! < counts[$1]! }),

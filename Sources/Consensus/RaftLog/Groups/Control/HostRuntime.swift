@@ -81,7 +81,9 @@ final class HostRuntime: Sendable {
         backlogBytes: configuration.options.raft.inflightBytesMax,
         openGroupsMax: platform.openGroupsMax))
     // On a loop of the groups, the pace drops when they are busy.
-    pacer = Pacer(on: platform.loops.last!)
+    pacer = Pacer(on: platform.loops.last!, wakeUpsMax: configuration.wakeUpsMax) { [budget] in
+      budget.withLock { $0.awakeCount }
+    }
     starts = Gate(on: loop, patience: short)
   }
 

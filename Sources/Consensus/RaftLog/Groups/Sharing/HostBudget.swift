@@ -26,7 +26,8 @@ package struct HostBudget: Sendable {
   /// The files of all groups and the free space, or nil if there is no limit.
   private var capacity: Int?
   package private(set) var usedBytes = 0
-  private var (claimBytes, groupCount, awakeCount, openCount) = (0, 0, 0, 0)
+  private(set) var awakeCount = 0
+  private var (claimBytes, groupCount, openCount) = (0, 0, 0)
   /// The totals of the groups that are awake.
   private var (borrowedBytes, unsyncedBytes) = (0, 0)
 
