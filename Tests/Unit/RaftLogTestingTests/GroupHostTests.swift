@@ -71,6 +71,19 @@ import Testing
     }
   }
 
+  @Test func stalledHostGivesUpALeaderThatHasLostAFollowerInItsSleep() async throws {
+    try await withHosts(5, members: [1, 2, 3, 4, 5]) { hosts in
+      try await hosts.sleep(for: .seconds(40))
+      let old = leader(hosts)
+      let others = hosts.hosts.filter { $0 != old }
+      hosts.kill(others[0])
+      try await hosts.sleep(for: .seconds(30))
+      hosts.setWriteDelay(.seconds(3600), of: old)
+      try await hosts.sleep(for: .seconds(30))
+      #expect(others.contains { $0 == hosts[others[1]].status()?.replicas[0].leadership?.leader })
+    }
+  }
+
   @Test func electionsAfterAFailureSlowDownWhileManyGroupsAreAwake() async throws {
     let hosts = try Hosts(hosts: 3) {
       var configuration = $0

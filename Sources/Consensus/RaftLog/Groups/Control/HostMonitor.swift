@@ -140,6 +140,8 @@ final class HostMonitor: @unchecked Sendable {
           !$0.isAsleep && (transfer.wasAsleep || $0.leadership?.leader == nil)
         } == true
     }
+    // On a stalled host, no replica can go back to sleep.
+    let deadline = now + runtime.electionTimeout * (runtime.readiness.isReady ? 20 : 2)
     var (own, random) = (initial, SplitMix64(seed: runtime.loop.nextRandom()))
     for replica in status.replicas.filter({ $0.leadership?.isLeader == true }).shuffled(
       using: &random)
@@ -153,7 +155,7 @@ final class HostMonitor: @unchecked Sendable {
       // The other members are likely to give to the same host.
       counts[host]! += max(members.count - 1, 1)
       own -= 1
-      transfers[replica.group] = (replica.state == .asleep, now + runtime.electionTimeout * 20)
+      transfers[replica.group] = (replica.state == .asleep, deadline)
       supervisor.successor = host
       supervisor.signal()
     }

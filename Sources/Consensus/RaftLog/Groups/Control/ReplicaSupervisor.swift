@@ -190,7 +190,11 @@ final class ReplicaSupervisor: @unchecked Sendable {
           && successorRetries[$0.id] ?? .zero <= runtime.loop.now
       }
     }
-    if successor(in: first) == nil { try await runtime.pause(for: runtime.electionTimeout / 15) }
+    if successor(in: first) == nil {
+      // The contact times of a sleeping leader do not show which followers would respond.
+      replica?.wake(ifConnectedToAny: first.peers.filter(isEligible).map(\.id))
+      try await runtime.pause(for: runtime.electionTimeout / 15)
+    }
     guard let target = successor(in: try await node.status()) else { return }
     successorRetries[target] = runtime.loop.now + runtime.electionTimeout * 10
     try await node.preparedRuntime.changeCluster(.transferLeadership(to: target), in: first.term)

@@ -59,6 +59,10 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
 
   func wake() { execute { [self] in node?.wake() } }
 
+  func wake(ifConnectedToAny peers: [NodeID]) {
+    execute { [self] in if peers.contains(where: isConnected) { node?.wake() } }
+  }
+
   func releaseSpace() { execute { [self] in node?.releaseSpace() } }
 
   func fireAlarmIfDue(at now: Duration) {
