@@ -464,7 +464,7 @@ public final class SegmentedLog: Sendable {
   ///
   /// The trim is atomic, and durable when this method returns, regardless of the sync mode. Disk
   /// space is freed in the background, by deleting segments that contain only trimmed entries. The
-  /// active segment is never deleted.
+  /// active segment is deleted when the log needs the next one.
   ///
   /// - Parameter index: The index of the first entry to keep. An index up to `firstIndex` has no
   ///   effect.

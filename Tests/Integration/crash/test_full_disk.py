@@ -93,20 +93,21 @@ def test_log_survives_a_full_disk_and_resumes_when_space_is_freed(disk):
     log.append(["more"])
 
 
-def test_log_can_be_trimmed_after_crashes_have_filled_the_disk(disk):
+@pytest.mark.parametrize(("count", "size"), [(4, 140_000), (1, 3_600_000)])
+def test_log_can_be_trimmed_after_crashes_have_filled_the_disk(disk, count, size):
     """Each recovery adds a segment, which must not take entries that need another recovery."""
     log, stored = Log(disk / "log"), 0
     (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - 12 * MIB))
     is_full = False
     for _ in range(100):
         writer = log.writer()
-        for _ in range(4):
-            index = writer.try_send(os.urandom(70_000).hex())
+        for _ in range(count):
+            index = writer.try_send(os.urandom(size // 2).hex())
             stored, is_full = max(stored, index or 0), is_full or not index
         writer.process.kill()
         writer.wait()
         if is_full:
             break
-    assert is_full and stored > 10
+    assert is_full and stored * size > 1_400_000
     raftlog("trim", "--data", log, "--through", stored)
     log.append(["more"])

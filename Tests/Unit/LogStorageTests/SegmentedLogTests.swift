@@ -370,6 +370,27 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     try await reopened.close()
   }
 
+  @Test(arguments: [false, true], [false, true])
+  func trimFreesAnOversizedActiveSegment(isQuota: Bool, reopens: Bool) async throws {
+    let disk = SharedDisk()
+    var random = SplitMix64(seed: 1)
+    let options = smallSegments {
+      ($0.entryBytesMax, $0.bytesMax) = (1 << 20, isQuota ? 1 << 20 : nil)
+    }
+    let payload = Bytes((0..<600_000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+    if !isQuota { disk.withDisk { $0.capacity = 1536 << 10 } }
+    var log = try SegmentedLog.open(MeasuredDisk(disk), options: options, seed: 1)
+    for index: LogIndex in 1...4 {
+      #expect(try await log.append(payload) == index)
+      await #expect(throws: LogError.self) { try await log.append(payload) }
+      try await log.trim(before: index + 1)
+      guard reopens else { continue }
+      try await log.close()
+      log = try SegmentedLog.open(MeasuredDisk(disk), options: options, seed: index + 1)
+    }
+    try await log.close()
+  }
+
   @Test func appendsFailAtQuotaAndResumeAfterCompaction() async throws {
     let disk = SharedDisk()
     let options = smallSegments { $0.bytesMax = 200 << 10 }

@@ -355,7 +355,7 @@ import Testing
 }
 
 /// A disk that reports its free space.
-private final class MeasuredDisk: ForwardingDirectory {
+final class MeasuredDisk: ForwardingDirectory {
   private let disk: SharedDisk
 
   init(_ disk: SharedDisk) { self.disk = disk }

@@ -50,7 +50,7 @@ extension LogEngine {
       commitManifest(update)
       syncCount += 1
       endActiveSegment()
-      if appender.isEnding { dropCompactedSegments() }
+      if appender.isEnding || !isClusterMember { dropCompactedSegments() }
       let willShrink = repacker.hasExcess && appender.density.isSparse
       activate(record)
       if willShrink { allocator.limitGrowth(toLogOf: repacker.entryBytes) }

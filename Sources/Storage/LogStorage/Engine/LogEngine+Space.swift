@@ -31,17 +31,29 @@ extension LogEngine {
   /// It must still be able to recover from a crash, and to save the successor of `snapshot`. As on a
   /// node, the state is assumed to grow by no more than the entries.
   func requiredBytes(adding segmentBytes: Int, snapshot: (index: LogIndex, bytes: Int)?) -> Int {
+    if segmentBytes > 0, segmentBytes <= allocator.exemptBytes { return 0 }
     switch queue.first {
     // These requests delete entries.
     case .truncate, .reset:
       if allocator.isAwaited, segmentBytes <= options.initialSegmentBytes { return 0 }
     default: break
     }
-    let recovery = reserve.exists ? 0 : min(reserve.bytes, 2 * options.initialSegmentBytes)
+    // Recovery may copy all that is written to one segment.
+    let (rest, initial) = (
+      allocator.isAwaited ? 0 : appender.bytesFree, options.initialSegmentBytes
+    )
+    let copy = reserve.bytes > 0 ? max(segmentBytes, rest, initial) + initial : 0
+    let recovery = max(copy - (reserve.exists ? reserve.bytes : 0), 0)
     guard let (index, snapshotBytes) = snapshot else { return segmentBytes + recovery }
     let written = max(index, firstIndex - 1) < writtenIndex ? bytes(after: index) : 0
-    let unwritten = segmentBytes + (allocator.isAwaited ? 0 : appender.bytesFree)
-    return segmentBytes + recovery + snapshotBytes + written + unwritten
+    return segmentBytes + recovery + snapshotBytes + written + rest + segmentBytes
+  }
+
+  /// Whether a standalone log has no entries, but occupies more than one regular segment. A large
+  /// entry, a lowered quota or a crash can cause that.
+  var isEmptyButOversized: Bool {
+    !isClusterMember && appender.end.index < manifest.firstIndex
+      && manifest.segments.reduce(0) { $0 + $1.capacity } > allocator.bytesMax
   }
 
   /// Holds back `bytes` of disk space in a file, or releases that space if `bytes` is 0.

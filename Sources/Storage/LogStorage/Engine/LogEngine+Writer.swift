@@ -220,7 +220,12 @@ extension LogEngine {
   /// If no large enough file is ready, the log does not roll yet. The method then returns a job for
   /// any pending manifest changes, or `nil` if there are none.
   private mutating func rollJob(requiredBytes bytes: Int) -> DiskJob? {
-    guard let preallocated = acquireSegment(requiredBytes: bytes) else { return flushManifestJob() }
+    // Only a roll frees such a log, so it must not fail for lack of space. A large batch rolls again.
+    let freesSpace = isEmptyButOversized
+    if freesSpace { allocator.exemptNextSegment() }
+    guard let preallocated = acquireSegment(requiredBytes: freesSpace ? Layout.page : bytes) else {
+      return flushManifestJob()
+    }
     let record = makeSegmentRecord(
       firstIndex: appender.end.index + 1, previousTerm: appender.end.term,
       capacity: preallocated.bytes)
