@@ -4,7 +4,7 @@ package enum SpaceUse: UInt8, Sendable, CaseIterable {
   case growth
   /// It adds records that the cleaner may have to move in one step.
   case records
-  /// It adds only what draining needs: pending records, consumers, stored replies or expiry times.
+  /// It adds only what draining needs: pending records, consumers, stored replies or settings.
   case delivery
   /// It adds no data. It is never rejected for lack of space, whether or not it frees any.
   case deletion

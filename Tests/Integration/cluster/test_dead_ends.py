@@ -131,7 +131,13 @@ def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_shar
     assert node.call("RAFT", "SESSION", session, 1, "XGROUP", "DESTROY", "jobs", 1999) == 1
     deletion = transact(node, f"RAFT SESSION {session} 2", "XACK jobs 0 1", "XDEL jobs 1")
     assert deletion[-2:] == [0, 0]
-    assert node.call("DEL", "jobs") == 1
+    # New consumers can use up the rest, but an existing one adds nothing.
+    while fill(node, lambda: [("XAUTOCLAIM", "jobs", 1, os.urandom(1000), 0, 0, "COUNT", 1)]):
+        node.call("RAFT", "SNAPSHOT")
+    claimed = node.call(*"XAUTOCLAIM jobs 0 w 0 0 COUNT 1 JUSTID".split())[1]
+    assert node.call("XCLAIM", "jobs", 0, "w", 0, *claimed, "JUSTID") == claimed
+    assert transact(node, f"XCLAIM jobs 0 w 0 {claimed[0]} JUSTID", "XACK jobs 0 1")[0] == claimed
+    assert node.call("EXPIRE", "jobs", 0) == 1
     wait_for_space(node)
 
 

@@ -81,6 +81,23 @@ extension Keyspace {
     }
   }
 
+  /// Returns whether a command names only existing consumers, and can make no further record pending.
+  package func isRedelivery(_ command: Command) -> Bool {
+    func exists(_ consumer: MemberName, of group: MemberName, in key: [UInt8]) -> Bool {
+      (try? stream(key))?.groups[group]?.consumers[consumer] != nil
+    }
+    switch command {
+    case .write(.readGroup(let read)) where !read.addsPendingRecords:
+      let consumer = read.consumer!
+      return read.sources.allSatisfy { exists(consumer.name, of: consumer.group, in: $0.key) }
+    case .write(.claim(let claim)) where !claim.isForced:
+      return exists(claim.target.consumer, of: claim.target.group, in: claim.target.key)
+    case .write(.autoClaim(let claim)):
+      return exists(claim.target.consumer, of: claim.target.group, in: claim.target.key)
+    default: return false
+    }
+  }
+
   /// Returns the error of an `XREADGROUP` that names a missing group, or `nil` if the group exists.
   /// As in Redis 8, a blocked consumer gets the same error when its group is removed.
   package func readError(forGroup name: MemberName, in key: [UInt8]) -> CommandError? {

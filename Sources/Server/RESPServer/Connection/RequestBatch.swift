@@ -104,6 +104,26 @@ struct RequestBatch {
     return (run.count, use ?? .deletion)
   }
 
+  /// Returns whether the batch adds nothing to a snapshot, given the consumers in `keyspace`.
+  ///
+  /// If such a consumer is deleted in the meantime, the batch only takes the same space again.
+  func addsNothing(to keyspace: Keyspace) -> Bool {
+    var demand = WriteDemand()
+    func add(_ arguments: [[UInt8]]) {
+      if let command = try? Command(arguments), !keyspace.isRedelivery(command) {
+        demand.add(command)
+      }
+    }
+    for request in requests {
+      switch request {
+      case .command(let arguments) where !SessionRequest.matches(arguments): add(arguments)
+      case .exec(let commands, let options) where options.session == nil: commands.forEach(add)
+      default: return false
+      }
+    }
+    return demand.spaceUse(isInSession: false, argumentBytes: 0).use == .deletion
+  }
+
   /// Returns whether one of the requests writes, without parsing a transaction again.
   func isWrite(_ request: Request) -> Bool { requests.count == 1 ? isWrite : request.isWrite }
 

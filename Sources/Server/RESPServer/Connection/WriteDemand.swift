@@ -32,7 +32,7 @@ struct WriteDemand {
   /// Whether an error can repeat long names.
   private var repeatsNames = false
   private(set) var hasRecords = false
-  /// Whether a command adds a session, an expiry time or a setting, which enlarges a snapshot.
+  /// Whether a command adds a session or a setting, which enlarges a snapshot.
   private var addsMetadata = false
   /// What consumers, forced claims and metadata can add to a snapshot.
   private var metadataBytes = 0
@@ -85,7 +85,7 @@ struct WriteDemand {
     if write.repliesWithStoredValue { returnsValues = true }
     switch write {
     case .appendToStream: hasRecords = true
-    case .session, .expire, .getAndExpire: addMetadata()
+    case .session: addMetadata()
     case .clear: clears = true
     // The value may have compressed better in the keyspace than it does as a stored reply.
     case .getAndDelete: returnsValues = true
@@ -114,7 +114,9 @@ struct WriteDemand {
       repeatsNames = true
       if !command.isDeletion { addMetadata() }
     case .acknowledge, .trimStream, .setStreamID: lookupCount += 1
-    case .set, .setIfAbsent, .setMany, .increment, .append, .delete, .deleteIfEqual, .persist: break
+    // A snapshot has a deadline field for every key.
+    case .expire, .getAndExpire, .persist: break
+    case .set, .setIfAbsent, .setMany, .increment, .append, .delete, .deleteIfEqual: break
     }
   }
 

@@ -82,6 +82,8 @@ final class ClientOperation: @unchecked Sendable {
     case readerRegistered
     /// The poll would change a consumer group.
     case needsProposal(NarrowedRead?)
+    /// The write was rejected because it might add consumers, but they all exist.
+    case addsNothing
     /// The poll, or the first request of the batch, is too slow for the state machine lane.
     case needsCopy
     /// The keyspace was read for `WriteAdmission`. The output is `nil` if it is within the limit.
@@ -342,6 +344,9 @@ final class ClientOperation: @unchecked Sendable {
     case .success(let output): finish(with: output)
     case .readerRegistered: if case .poll(_, _, let poll) = work { poll.didBlock() }
     case .needsProposal(let read): if case .poll(_, _, let poll) = work { poll.propose(read) }
+    case .addsNothing:
+      (options.spaceUse, options.stateBytes) = (.deletion, 0)
+      retry()
     case .needsCopy: executeOnCopy()
     case .checked(let usage, let output):
       service.admission.synchronize(with: usage, at: service.host.now)
@@ -410,8 +415,11 @@ final class ClientOperation: @unchecked Sendable {
           || now < admission.fullSince! + Self.spaceTimeout)
     }
     guard !waits else { return retryLater() }
+    let isDelivery = options.spaceUse == .delivery || options.spaceUse == .claim
     service.log.attemptRead { [self, batch] result in
       switch result {
+      case .success(let machine) where isDelivery && batch.addsNothing(to: machine.keyspace):
+        finishAttempt(with: .addsNothing)
       case .success(let machine):
         finishAttempt(
           with: .success(reject(batch.requests, of: batch, machine, error: error.reply)))

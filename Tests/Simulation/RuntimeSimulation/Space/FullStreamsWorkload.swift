@@ -10,6 +10,7 @@ import RaftLogTesting
 ///
 /// - A deletion never fails for lack of space, however useless it is.
 /// - A delivery fails for lack of space only if other groups never acknowledge theirs.
+/// - A consumer can always read and claim its pending records again.
 /// - The retry of an executed request gets its stored reply.
 /// - From every state, deleting all but the stream `kept` makes writes resume.
 /// - That stream keeps its records, also for a reader that pauses while they are moved.
@@ -166,6 +167,19 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     await send([read], to: node, mayBeFull: true)
   }
 
+  /// Uses up the space for consumers. The one that already has a record must still get it.
+  private func redeliverAfterAddingConsumers(on node: NodeID, _ random: inout SplitMix64) async {
+    func read(_ name: String) -> [String] {
+      ["XREADGROUP", "GROUP", "holders", name, "STREAMS", "other", "0"]
+    }
+    for _ in 0..<100 where oracle.isPassing {
+      let reads = (0..<10).map { _ in read(random.text(bytes: 1000)) }
+      let replies = await send([["MULTI"]] + reads + [["EXEC"]], to: node, mayBeFull: true)
+      guard case .array?? = replies.last else { break }
+    }
+    await send([read("holder"), ["XAUTOCLAIM", "other", "holders", "holder", "0", "0"]], to: node)
+  }
+
   private func createGroups(on node: NodeID) async {
     let groups = ["workers"] + (0..<(hasIdleGroups ? 30 : 0)).map { "idle\($0)" }
     let commands = groups.map { ["XGROUP", "CREATE", "jobs", $0, "0", "MKSTREAM"] }
@@ -226,6 +240,11 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       }
       let request = ["RAFT", "SESSION", "\(session)", "1", "XADD", "other", "*", "f", "v"]
       let stored = await send([request], to: node, mayBeFull: true)[0]
+      let hold = [
+        "XGROUP CREATE other holders 0", "XREADGROUP GROUP holders holder COUNT 1 STREAMS other >",
+      ]
+      let commands = hold.map { $0.split(separator: " ").map(String.init) }
+      let held = try? await send(commands, to: node, mayBeFull: true)[1]?.recordsOfOneStream
       var random = self.random.split()
       mayBeFull = true
       for _ in 0..<2000 where oracle.isPassing {
@@ -246,6 +265,9 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
         if case .reply(let records) = servers.classify(try await servers.nextReply(on: reader)) {
           _ = try check(records, contain: expected)
         }
+      }
+      if (try? held?.elements.count) == 1, !disks.isQuota, random.oneIn(4) {
+        await redeliverAfterAddingConsumers(on: node, &random)
       }
       // Each of these takes a page between the records that the cleaner moves.
       if random.oneIn(16) {
