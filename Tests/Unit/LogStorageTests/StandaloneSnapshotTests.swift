@@ -60,6 +60,23 @@ import Testing
     #expect(try await replay(open(disk)) == Array(1...6))
   }
 
+  @Test(arguments: [nil, 400 << 10])
+  func fullLogCanTruncateWithoutGainingSpace(quota: Int?) async throws {
+    disk.withDisk { $0.capacity = 1 << 20 }
+    var (options, random) = (LogOptions.tiny, SplitMix64(seed: 1))
+    (options.engine.segmentBytes, options.engine.bytesMax) = (64 << 10, quota)
+    let log = try SegmentedLog.open(MeasuredDisk(disk), options: options, seed: 1)
+    let state = (0..<300_000).map { _ in UInt8(truncatingIfNeeded: random.next()) }
+    try await log.append([1])
+    try await log.saveSnapshot(through: 1) { try $0.write(record: state) }
+    for _ in 0..<30 {
+      while (try? await log.append([2])) != nil {}
+      try await log.truncate(after: max(log.bounds.lastIndex - 1, 2))
+    }
+    try await log.saveSnapshot(through: log.bounds.lastIndex) { try $0.write(record: state) }
+    try await log.close()
+  }
+
   @Test(arguments: [false, true], [false, true])
   func fullLogCanSaveItsNextSnapshot(isFirst: Bool, isReopened: Bool) async throws {
     disk.withDisk { $0.capacity = 1 << 20 }

@@ -91,7 +91,7 @@ public struct EngineOptions: Sendable {
   /// Actual disk usage can be higher. The quota does not limit the data that crash recovery copies
   /// (at most one segment), the temporary file of a manifest rewrite, repair or repack, or the
   /// `quarantine/` directory, which the log never empties. A log can also exceed its quota while it
-  /// frees space: by one initial segment, or while a server moves its records after a reduction.
+  /// frees space: by a segment of 16 KiB, or while a server moves its records after a reduction.
   public var bytesMax: Int?
   /// The padding that the log tolerates before it repacks segments. The default is 4 MiB.
   ///

@@ -58,7 +58,7 @@ extension LogEngine {
   /// - Parameters:
   ///   - bytes: The space that the batch occupies in a segment.
   ///   - freesSpace: Whether the caller will drop segments, as a truncation or a reset does. If so,
-  ///     the new segment is allowed to exceed the quota.
+  ///     a segment of the smallest size may exceed the quota.
   mutating func acquireSegment(requiredBytes bytes: Int, freesSpace: Bool = false)
     -> PreallocatedSegment?
   {
@@ -66,8 +66,8 @@ extension LogEngine {
     if let segment = allocator.preallocated, segment.bytes >= neededBytes { return segment }
     discardPreallocatedSegment()
     let minimumBytes = Layout.roundUpToPage(neededBytes)
-    let allowance = freesSpace ? max(segmentAllowance, minimumBytes) : segmentAllowance
-    if allocator.requestNow(minimumBytes: minimumBytes, allowance: allowance) { return nil }
+    if freesSpace { allocator.exemptNextSegment(upTo: minimumBytes) }
+    if allocator.requestNow(minimumBytes: minimumBytes, allowance: segmentAllowance) { return nil }
     // Before failing, try to free space by dropping the segments that recovery replaced with a
     // copy. That is allowed only after a new frame has been synced to the active segment.
     let hasAdvanced = appender.durableOrdinal > appender.record.durableThrough

@@ -161,6 +161,10 @@ extension LogEngine {
 
   mutating func activate(_ record: SegmentRecord) {
     appender = SegmentAppender(record: record, group: group)
+    // The space that was lent for a deletion is not for new entries.
+    appender.refusesEntries =
+      !isClusterMember && record.capacity <= allocator.exemptBytes
+      && record.capacity < min(options.initialSegmentBytes, options.segmentBytes)
     allocator.didActivate()
     repacker.didActivateSegment()
     manifestWriter.dropSupersededSegments()

@@ -28,22 +28,17 @@ extension LogEngine {
   /// Returns the free space that a standalone log needs in order to fill its active segment and a
   /// new one of `segmentBytes`.
   ///
-  /// It must still be able to recover from a crash, and to save the successor of `snapshot`. As on a
-  /// node, the state is assumed to grow by no more than the entries.
+  /// It must still be able to truncate, to recover from a crash, and to save the successor of
+  /// `snapshot`. As on a node, the state is assumed to grow by no more than the entries.
   func requiredBytes(adding segmentBytes: Int, snapshot: (index: LogIndex, bytes: Int)?) -> Int {
     if segmentBytes > 0, segmentBytes <= allocator.exemptBytes { return 0 }
-    switch queue.first {
-    // These requests delete entries.
-    case .truncate, .reset:
-      if allocator.isAwaited, segmentBytes <= options.initialSegmentBytes { return 0 }
-    default: break
-    }
     // Recovery may copy all that is written to one segment.
     let (rest, initial) = (
       allocator.isAwaited ? 0 : appender.bytesFree, options.initialSegmentBytes
     )
     let copy = reserve.bytes > 0 ? max(segmentBytes, rest, initial) + initial : 0
-    let recovery = max(copy - (reserve.exists ? reserve.bytes : 0), 0)
+    let truncation = min(segmentBytes, 8 * EngineOptions.segmentBytesMin)
+    let recovery = max(copy - (reserve.exists ? reserve.bytes : 0), truncation)
     guard let (index, snapshotBytes) = snapshot else { return segmentBytes + recovery }
     let written = max(index, firstIndex - 1) < writtenIndex ? bytes(after: index) : 0
     return segmentBytes + recovery + snapshotBytes + written + rest + segmentBytes

@@ -220,10 +220,10 @@ extension LogEngine {
   /// If no large enough file is ready, the log does not roll yet. The method then returns a job for
   /// any pending manifest changes, or `nil` if there are none.
   private mutating func rollJob(requiredBytes bytes: Int) -> DiskJob? {
-    // Only a roll frees such a log, so it must not fail for lack of space. A large batch rolls again.
-    let freesSpace = isEmptyButOversized
-    if freesSpace { allocator.exemptNextSegment() }
-    guard let preallocated = acquireSegment(requiredBytes: freesSpace ? Layout.page : bytes) else {
+    // A roll that leads to a deletion must not fail for lack of space. A large batch rolls again.
+    let freesSpace = if case .truncate? = queue.first { true } else { isEmptyButOversized }
+    let bytes = freesSpace ? Layout.page : bytes
+    guard let preallocated = acquireSegment(requiredBytes: bytes, freesSpace: freesSpace) else {
       return flushManifestJob()
     }
     let record = makeSegmentRecord(

@@ -82,10 +82,11 @@ struct SegmentAllocator: ~Copyable {
 
   /// Reduces the size of the next segment after a lack of space, and returns whether it was larger.
   ///
-  /// A node must write an entry before it serves reads, so its first segment can be very small.
+  /// The log cannot do without an exempt segment, so that can be very small.
   mutating func shrink() -> Bool {
     let isEssential = exemptBytes > 0 && isAwaited && nextSegmentBytes <= initialSegmentBytes
-    let bytes = min(nextSegmentBytes, isEssential ? 16 * Layout.page : initialSegmentBytes)
+    let bytes = min(
+      nextSegmentBytes, isEssential ? min(exemptBytes, 16 * Layout.page) : initialSegmentBytes)
     return exchange(&nextSegmentBytes, with: bytes) > bytes
   }
 
@@ -98,8 +99,10 @@ struct SegmentAllocator: ~Copyable {
     nextSegmentBytes = min(nextSegmentBytes, limit)
   }
 
-  /// Exempts the next segment from the quota, if it has the initial size.
-  mutating func exemptNextSegment() { exemptBytes = initialSegmentBytes }
+  /// Exempts the next segment from the quota, if it has at most `bytes` and the initial size.
+  mutating func exemptNextSegment(upTo bytes: Int = .max) {
+    exemptBytes = max(exemptBytes, min(bytes, initialSegmentBytes))
+  }
 
   /// Limits the size of later segments, but not to less than `initialSegmentBytes`.
   mutating func limit(toBytes bytes: Int) {
