@@ -25,9 +25,10 @@ extension RaftCore {
       server.send(.appendReply(reply), to: leader)
       return
     }
-    // Decline a segment larger than `segmentBytesMax`, because it might never fit within this log's
-    // disk quota. The leader then sends the entries with AppendEntries.
-    guard chunk.file.isSnapshot || chunk.file.bytes <= server.options.segmentBytesMax else {
+    // A segment from a larger disk could take the space of the snapshot that frees it. If it is
+    // declined, the leader sends the entries with AppendEntries.
+    let segmentBytesMax = min(server.options.segmentBytesMax, 2 * server.space.stepBytes)
+    guard chunk.file.isSnapshot || chunk.file.bytes <= segmentBytesMax else {
       return withFollower { follower, server in
         follower.declineFile(chunk.file.uid, &server)
         return nil

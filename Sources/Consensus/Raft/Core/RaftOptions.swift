@@ -82,7 +82,7 @@ public struct RaftOptions: Hashable, Sendable {
   /// the followers.
   public var waitingReadsMax = 65_536
   /// The size in bytes of the largest segment that this node accepts as a file. Larger segments are
-  /// replicated with AppendEntries. Defaults to 4 GiB.
+  /// replicated with AppendEntries. Defaults to 4 GiB. A small disk or quota lowers it.
   public var segmentBytesMax = Layout.segmentBytesMax
   /// The chunk size in bytes for snapshot and segment transfers.
   ///

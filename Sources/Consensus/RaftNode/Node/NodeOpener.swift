@@ -110,10 +110,6 @@ package struct OpenedNode: ~Copyable {
     recovered.unknownConfigurations = unknownConfigurations
     var raft = options.raft
     raft.proposalBatchBytesMax = engine.options.batchBytesMax
-    // Limit the size of received segments, so that the rest of the log still fits in the quota.
-    if let quota = engine.options.bytesMax {
-      raft.segmentBytesMax = min(raft.segmentBytesMax, quota / 4)
-    }
     let core = RaftCore(recovered, options: raft, seed: seed, at: now)
     let store = SnapshotStore(newest: snapshot?.info, older: olderSnapshots)
     let nodeSeed = seed ^ 0x9E37_79B9_7F4A_7C15
