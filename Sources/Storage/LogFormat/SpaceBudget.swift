@@ -171,7 +171,8 @@ package struct SpaceBudget: Sendable {
     // Without a cleaner there is no overdraft, and only a deletion helps a log above its quota.
     report.unusedBytes =
       min(disk - log - newest, cleans ? quotaFree : .max) + excess - min(step, usage.stepBytesMin)
-    report.countsSnapshots = isAutomatic && diskFree - line < 2 * (quotaFree - line)
+    let copies = usage.hasCleaner ? 3 : 2
+    report.copies = isAutomatic && diskFree - line < copies * (quotaFree - line) ? copies : 1
     self.report = report
   }
 

@@ -10,10 +10,12 @@ package enum SpaceUse: UInt8, Sendable, CaseIterable {
   case deletion
   /// It moves live records.
   case cleaning
-  /// It adds at most a consumer, in order to process records that are already pending.
+  /// It adds at most a consumer or a short reply, in order to process records that are already pending.
   case claim
   /// It deletes all data. This remains possible if wrong estimates have used up the other reserves.
   case reset
+
+  package var addsData: Bool { self == .growth || self == .records }
 
   func reservedBytes(step: Int) -> Int {
     switch self {
@@ -53,8 +55,9 @@ public struct SpaceReport: Hashable, Sendable {
   package var isFull = false
   /// Whether the promise depends on the leader's cleaner.
   package var needsCleaning = false
-  /// Whether growth also needs space in the next snapshot.
-  package var countsSnapshots = false
+  /// How many times new data counts: once under a quota, twice for two snapshots on a disk, and three
+  /// times if its entry also stays until the cleaner has moved the earlier records.
+  package var copies = 1
   /// The last entry whose effect on the state the report includes.
   package var applied: LogIndex = 0
 
@@ -91,8 +94,7 @@ public struct SpaceReport: Hashable, Sendable {
   /// Cleaning adds no state, and can give its compressed size there.
   package func cost(of use: SpaceUse, bytes: Int, stateBytes: Int) -> Int {
     if use == .cleaning, stateBytes > 0 { return stateBytes + 2 * Layout.page }
-    let (copies, addsData) = (countsSnapshots ? 2 : 1, use == .growth || use == .records)
-    return (addsData ? copies : 1) * bytes + copies * stateBytes + 2 * Layout.page
+    return (use.addsData ? copies : 1) * bytes + min(copies, 2) * stateBytes + 2 * Layout.page
   }
 
   /// Decides on a request, after requests that cost `pendingBytes` and are not in the report.
@@ -103,9 +105,10 @@ public struct SpaceReport: Hashable, Sendable {
   ) -> Admission {
     let reserved = use.reservedBytes(step: stepBytes)
     let (room, promised) = (freeBytes - reserved, max(freeBytes, promisedBytes) - reserved)
-    let (limit, cost) = (
-      max(stepBytes, batchBytesMax), cost(of: use, bytes: bytes, stateBytes: stateBytes)
-    )
+    let limit = max(stepBytes, batchBytesMax)
+    // The third copy is garbage, so the last request may put a step of it into the margin.
+    let garbage = use.addsData && copies == 3 ? min(bytes, limit) : 0
+    let cost = cost(of: use, bytes: bytes, stateBytes: stateBytes) - garbage
     var needed = cost
     switch use {
     case .records where bytes > limit: return .tooLarge(limit: limit)

@@ -134,6 +134,9 @@ def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_shar
     # New consumers can use up the rest, but an existing one adds nothing.
     while fill(node, lambda: [("XAUTOCLAIM", "jobs", 1, os.urandom(1000), 0, 0, "COUNT", 1)]):
         node.call("RAFT", "SNAPSHOT")
+    # Even the stored error of a deletion takes space.
+    with pytest.raises(redis.ResponseError, match="MISCONF"):
+        node.call("RAFT", "SESSION", session, 3, "XDEL", "jobs", 1)
     claimed = node.call(*"XAUTOCLAIM jobs 0 w 0 0 COUNT 1 JUSTID".split())[1]
     assert node.call("XCLAIM", "jobs", 0, "w", 0, *claimed, "JUSTID") == claimed
     assert transact(node, f"XCLAIM jobs 0 w 0 {claimed[0]} JUSTID", "XACK jobs 0 1")[0] == claimed
@@ -163,6 +166,39 @@ def test_concurrent_stored_replies_are_rejected_only_at_their_limit(network, val
     assert replies == ({b"$1", b"-M"} if value_bytes > 1 else {b"$1"})
     assert node.call("DEL", "s") == 1
     wait_for_space(node)
+
+
+def test_concurrent_strings_behind_a_record_leave_room_for_the_cleaner(network):
+    network.create(volume_bytes=64 * MIB)
+    leader = network.start().leader()
+    leader.resize_volume(256 * MIB)
+    for key in "kept", *["old"] * 100:
+        leader.call("XADD", key, "*", "v", os.urandom(100_000))
+    address = leader.host, leader.client_port
+    connections = [socket.create_connection(address, TIMEOUT) for _ in range(5)]
+    for i, connection in enumerate(connections):
+        connection.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\n%d\r\n$4096000\r\n" % i + os.urandom(4096000))
+    for connection in connections:
+        connection.sendall(b"\r\n")
+    for connection in connections:
+        with connection:
+            connection.recv(1)
+    network.retry_on_election(lambda: leader.call("DEL", "old"))
+    wait_for_space(leader)
+
+
+def test_follower_catches_up_with_a_leader_that_has_larger_segments(network):
+    network.create(volume_bytes=48 * MIB)
+    leader = network.start().leader()
+    leader.resize_volume(1000 * MIB)
+    follower = next(node for node in network if node is not leader)
+    for i in range(3100):
+        if i == 100:
+            follower.stop()
+        leader.call("SET", i % 750, os.urandom(20_000))
+    leader.call("SET", "last", "value")
+    follower.start()
+    network.wait_until(lambda: follower.try_call("GET", "last"), "the follower catches up")
 
 
 def test_requests_with_many_tiny_arguments_stay_within_the_margin(network):

@@ -32,7 +32,7 @@ NODE_PREFIX, CLIENT_HOST = "192.0.2.", "198.51.100.1"
 
 # From <sched.h>, <sys/mount.h> and <linux/if_tun.h>.
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
-MS_BIND, MS_REC, MS_SLAVE, MNT_DETACH = 1 << 12, 1 << 14, 1 << 19, 2
+MS_REMOUNT, MS_BIND, MS_REC, MS_SLAVE, MNT_DETACH = 1 << 5, 1 << 12, 1 << 14, 1 << 19, 2
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 
 
@@ -79,6 +79,12 @@ class NetworkNode(Node):
         self.memory_bytes = None
         self.etc = {}
         self.tls_settings = {}
+
+    def resize_volume(self, size):
+        """Changes the size of a tmpfs volume, also while the node runs."""
+        if os.environ.get("RAFTLOG_EXT4"):
+            unavailable("cannot resize an ext4 volume")
+        mount("volume", self.volume, flags=MS_REMOUNT, options=f"size={size}")
 
     def write_etc(self, name, text):
         """Gives the node a private /etc/NAME, such as `hosts`. Later calls apply immediately."""

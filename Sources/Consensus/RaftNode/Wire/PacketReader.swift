@@ -113,7 +113,10 @@ struct PacketReader: ~Escapable {
       space.cleanerBytes = try size(in: 0...SpaceBudget.unlimited)
       space.stepBytes = try size(in: 0...space.stepBytes)
       (space.applied, space.isFull) = (try reader.counter(), try flag())
-      (space.needsCleaning, space.countsSnapshots) = (try flag(), try flag())
+      (space.needsCleaning, space.copies) = (try flag(), Int(try reader.u8()) + 1)
+      guard space.copies <= 3 else {
+        throw FormatError(.outOfRange, "a space report has \(space.copies) copies (limit 3)")
+      }
       reply.space = space
     }
     if try flag() {

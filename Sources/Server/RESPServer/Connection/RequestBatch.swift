@@ -75,7 +75,7 @@ struct RequestBatch {
     case .growth, .records:
       (transactionDemand?.snapshotBytes ?? deliveryBytes) + storedReplyBytes + 32 * argumentCount
     case .delivery, .claim: deliveryBytes + storedReplyBytes + 16 * argumentCount + memoryBytes
-    case .deletion, .reset, .cleaning: storedReplyBytes
+    case .deletion, .reset, .cleaning: 0
     }
   }
 

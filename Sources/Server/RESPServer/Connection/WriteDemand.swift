@@ -29,8 +29,6 @@ struct WriteDemand {
   private(set) var lookupCount = 0
   /// Whether the reply, which a session would store, can have data from the keyspace.
   private var returnsValues = false
-  /// Whether an error can repeat long names.
-  private var repeatsNames = false
   private(set) var hasRecords = false
   /// Whether a command adds a session or a setting, which enlarges a snapshot.
   private var addsMetadata = false
@@ -62,9 +60,7 @@ struct WriteDemand {
   /// Returns what the commands do to the disk, and the most that they add to a snapshot apart from
   /// new data. `isInSession` applies to a transaction as a whole.
   func spaceUse(isInSession: Bool, argumentBytes: Int) -> (use: SpaceUse, snapshotBytes: Int) {
-    // Any session can store the reply to one deletion, which is short.
-    let storesReply = isInSession && (returnsValues || repeatsNames || writeCount > 1)
-    guard storesReply || addsMetadata || growth > .nothing else { return (.deletion, 0) }
+    guard isInSession || addsMetadata || growth > .nothing else { return (.deletion, 0) }
     let bytes = snapshotBytes + (isInSession ? replyBytes(argumentBytes: argumentBytes) : 0)
     if growth == .data || bytes > Self.snapshotBytesMax { return (.growth, bytes) }
     let isDelivery = addsMetadata || growth == .pendingRecords || bytes > Self.claimBytesMax
@@ -111,7 +107,6 @@ struct WriteDemand {
       addMetadata()
     case .group(let command):
       lookupCount += 1
-      repeatsNames = true
       if !command.isDeletion { addMetadata() }
     case .acknowledge, .trimStream, .setStreamID: lookupCount += 1
     // A snapshot has a deadline field for every key.

@@ -405,8 +405,7 @@ final class ClientOperation: @unchecked Sendable {
       work = .admit(batch)
       return retry()
     }
-    let addsData = options.spaceUse == .growth || options.spaceUse == .records
-    var waits = error.code == .overloaded && !(addsData && hasTimedOut)
+    var waits = error.code == .overloaded && !(options.spaceUse.addsData && hasTimedOut)
     if error.code == .storage {
       admission.fullSince = admission.fullSince ?? now
       waits =

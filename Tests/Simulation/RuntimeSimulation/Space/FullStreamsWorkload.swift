@@ -167,6 +167,22 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     await send([read], to: node, mayBeFull: true)
   }
 
+  /// Sends more strings at once than fit, before the followers can report any of them.
+  private func setLargeStrings(on node: NodeID, of cluster: Cluster, _ random: inout SplitMix64)
+    async
+  {
+    let followers = cluster.nodes.nodes.filter { $0 != cluster.lastLeader }
+    for id in followers { cluster.nodes.setWriteDelay(.milliseconds(10), of: id) }
+    await withDiscardingTaskGroup { group in
+      for _ in 0..<8 {
+        stringCount += 1
+        let command = ["SET", "s\(stringCount)", random.text(bytes: 3 * SmallDisks.stepBytes)]
+        group.addTask { await self.send([command], to: node, mayBeFull: true) }
+      }
+    }
+    for id in followers { cluster.nodes.setWriteDelay(.zero, of: id) }
+  }
+
   /// Uses up the space for consumers. The one that already has a record must still get it.
   private func redeliverAfterAddingConsumers(on node: NodeID, _ random: inout SplitMix64) async {
     func read(_ name: String) -> [String] {
@@ -247,6 +263,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       let held = try? await send(commands, to: node, mayBeFull: true)[1]?.recordsOfOneStream
       var random = self.random.split()
       mayBeFull = true
+      if !disks.isQuota, random.oneIn(4) { await setLargeStrings(on: node, of: cluster, &random) }
       for _ in 0..<2000 where oracle.isPassing {
         guard await append(to: node, &random) else { break }
       }
