@@ -124,6 +124,7 @@ public class ClusterNode: Service, @unchecked Sendable {
       var options = try configuration.validated()
       try applier.validateSupportedVersion()
       options.node.noopPayload = applier.kind.noopPayload
+      options.node.retainedEntriesAddState = applier.kind != .log
       if custom == nil { try LogOpener.requireNoUnfinishedSibling(of: options.path) }
       let directory = try custom ?? POSIXDirectory(path: options.path, create: true)
       lifecycle.lock = try LogOpener.lock(

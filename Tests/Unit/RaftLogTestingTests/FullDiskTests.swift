@@ -8,6 +8,31 @@ import RaftLogTesting
 import SimulatedIO
 import Testing
 
+/// Retains each command, and also keeps half of it. A command of one byte releases them all.
+private struct IndexedBlobs: StateMachine {
+  private var blobs = Blobs()
+  private(set) var firstRetainedIndex: LogIndex?
+
+  static func freesSpace(_ command: Bytes) -> Bool { Blobs.freesSpace(command) }
+
+  mutating func apply(_ command: Bytes, context: CommandContext) {
+    firstRetainedIndex = command.count == 1 ? context.index : firstRetainedIndex ?? context.index
+    blobs.apply(command[0..<command.count / 2 + 1], context: context)
+  }
+
+  func snapshot() -> StateCapture {
+    { [firstRetainedIndex, capture = blobs.snapshot()] writer in
+      try writer.write(record: Bytes(firstRetainedIndex?.description ?? "none"))
+      try capture(&writer)
+    }
+  }
+
+  mutating func restore(from reader: inout StateReader) throws {
+    firstRetainedIndex = try reader.readRecord().flatMap { LogIndex($0.text) }
+    try blobs.restore(from: &reader)
+  }
+}
+
 @Suite struct FullDiskTests {
   private static let capacity = 1 << 20
 
@@ -82,6 +107,23 @@ import Testing
     }
     cluster.advance(by: .seconds(3))
     #expect(try fill(cluster) > 5)
+  }
+
+  @Test func stateThatGrowsWithRetainedCommandsFitsInASnapshot() throws {
+    let cluster = try TestCluster(nodes: 1) {
+      var configuration = $0
+      configuration.options.snapshots = SnapshotPolicy()
+      return ReplicatedStateMachine(
+        IndexedBlobs(), codec: CommandCodec(command: Blobs.codec, output: nil),
+        configuration: configuration)
+    }
+    cluster[diskOf: 1].capacity = 2 * Self.capacity
+    cluster.advance(by: .seconds(1))
+    let stored = (0..<256).prefix { (try? cluster.perform(Blobs.set($0))) != nil }
+    #expect((30..<128).contains(stored.count))
+    try cluster.perform(Blobs.delete(0))
+    cluster.advance(by: .seconds(3))
+    try cluster.perform(Blobs.set(0))
   }
 
   /// The failure releases the headroom, which is meant for deletions.

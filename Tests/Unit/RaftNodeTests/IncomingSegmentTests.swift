@@ -129,6 +129,27 @@ import Testing
     #expect(plan.losses.allSatisfy { $0.first > 9 })
   }
 
+  @Test(arguments: [false, true]) func abandonedTransferLeavesNoFile(restarts: Bool) throws {
+    func hasFile() throws -> Bool { try fixture.disk.list().contains { $0.name.hasSuffix(".tmp") } }
+    let (info, file) = try makeSegment(1...5, previousTerm: 0)
+    send(info, file[0..<10_000])
+    fixture.step(.capacityMeasured(1 << 30))
+    #expect(try hasFile())
+    if restarts {
+      try fixture.reopen()
+    } else {
+      var builder = BatchBuilder(group: fixture.node.group, firstIndex: 1)
+      builder.append(Bytes("entry 1").span, kind: .data, term: 1)
+      let batch = try Batch(builder.finish(.none).body)
+      let request = AppendRequest(
+        previous: LogPosition(), entries: LogSlice(1...1, term: 1, bytes: batch.bytes.count),
+        commit: 1, epoch: epoch, firstContactIndex: 10)
+      fixture.deliver(.append(request), from: leader, term: 2, batches: [batch])
+      fixture.step(.capacityMeasured(1 << 30))
+    }
+    #expect(try !hasFile())
+  }
+
   /// The offsets cover the segment header, a frame header, a payload, the padding and the footer.
   @Test(arguments: [20, 100, 4096 + 10, 4096 + 130, 8000, -10, -4000])
   func corruptSegmentIsDeclined(_ offset: Int) throws {

@@ -1,4 +1,4 @@
-import LogFormat
+package import LogFormat
 
 // The follower side of snapshot transfers (Raft section 7) and sealed segment transfers.
 //
@@ -70,6 +70,14 @@ extension RaftCore {
     guard case .segment(let segment) = file, !log.contains(segment.previous) else { return nil }
     return .rejected(
       previous: segment.previous.index, hint: log.rejectionHint(for: segment.previous))
+  }
+
+  /// A partly received file whose entries have arrived in another way, as from the next leader.
+  package var obsoleteTransfer: UID? {
+    guard let transfer = server.incomingTransfer, !transfer.isSubmitted,
+      case .matched? = reasonToSkip(transfer.file)
+    else { return nil }
+    return transfer.file.uid
   }
 
   private mutating func storeChunk(_ chunk: FileChunk) {

@@ -108,7 +108,7 @@ extension Node {
   }
 
   /// Discards an incoming file. The next transfer starts from the beginning.
-  private mutating func failTransfer(_ uid: UID) {
+  mutating func failTransfer(_ uid: UID) {
     receiver.discard(uid, on: &state.snapshotLane)
     step(.fileTransferFailed(uid))
   }

@@ -106,6 +106,7 @@ package struct Node: ~Copyable {
     self.repairer = repairer
     sender = FileSender(segmentBytesMin: options.segmentTransferBytesMin)
     noopPayload = options.noopPayload
+    space.retainedEntriesAddState = options.retainedEntriesAddState
     if let newest { retention.didRestore(from: newest) }
   }
 

@@ -27,6 +27,8 @@ public struct NodeOptions: Sendable {
   public var segmentTransferBytesMin = 4 << 20
   /// The payload of the no-op entry that this node appends when it becomes the leader.
   package var noopPayload = Bytes()
+  /// Whether a retained entry can also enlarge the snapshot, which it cannot in a plain log.
+  package var retainedEntriesAddState = false
   /// How long the state machine applies entries, or serves reads, before its other work gets a turn.
   /// Neither the size of the entries nor the limit on one read bounds that time.
   package var applyTimeSlice = Duration.milliseconds(20)
@@ -181,6 +183,14 @@ package enum NodeOpener {
       return plan
     }
     try recovery?.snapshots.quarantineCorruptSnapshots(in: directory)
+    // No snapshot or transfer continues after a restart, and the budget counts their space as free.
+    for name in [SnapshotWriter.temporaryFileName, FileReceiver.file] {
+      do throws(StorageError) {
+        try directory.remove(name)
+      } catch {
+        if !error.isNotFound { reporter.report(warning: error) }
+      }
+    }
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
     engine.exemptNextSegmentFromQuota()
     let snapshot = recovery?.snapshot

@@ -8,6 +8,8 @@ struct SpaceState {
   var capacity: Int?
   /// The uncompressed sizes of the newest snapshot and of its successor.
   var stateBytes: [UID: Int] = [:]
+  /// See `NodeOptions.retainedEntriesAddState`.
+  var retainedEntriesAddState = false
   fileprivate var measuredCapacity = 0
   fileprivate(set) var budget = SpaceBudget(SpaceBudget.Usage())
   /// The size of the entries after the boundary of the newest snapshot.
@@ -86,13 +88,13 @@ extension Node {
   // MARK: Measuring
 
   /// An upper bound on the size of the next snapshot, or `nil` if snapshots are not automatic.
-  ///
-  /// Retained entries stay in the log, so a state that has them and no `LiveData` counts as constant.
   var nextSnapshotBytes: Int? {
     guard schedule.policy.isAutomatic else { return nil }
     let (newest, index) = (newestSnapshotBytes + savedSnapshotBytes, snapshotIndex ?? 0)
     guard let live = retention.liveData else {
-      return newest + (retention.firstIndex == nil ? engine.entryBytes(after: index) : 0)
+      let grows =
+        retention.firstIndex == nil || retention.isReported && space.retainedEntriesAddState
+      return newest + (grows ? engine.entryBytes(after: index) : 0)
     }
     // The leader has reserved space for the unapplied entries, unless this node lags by segments.
     let next = engine.manifest.segments.last { $0.firstIndex <= applied }?.end?.index
@@ -256,6 +258,7 @@ extension Node {
 
   /// Compacts the log, and starts a snapshot if space or a lagging follower calls for one.
   private mutating func reclaimSpace() {
+    if let uid = core.obsoleteTransfer { failTransfer(uid) }
     let (wasHolding, isNearlyFull) = (sender.isHolding, diskFull != nil || !allFilesFit)
     sender.updateHold(within: space, bytesKept: schedule.policy.bytesKept, &state)
     compact(on: .spaceCheck(isNearlyFull: isNearlyFull))
