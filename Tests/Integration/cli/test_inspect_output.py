@@ -7,6 +7,7 @@ from select import select as wait_for_descriptors
 
 import pytest
 
+from harness.faults import Fault
 from harness.log import Log
 from harness.output import has_line, quiet
 from harness.process import TIMEOUT, Exit, spawn, walinspect
@@ -23,11 +24,15 @@ def detached(intact):
 
 
 @pytest.fixture
-def log_with_empty_segment():
+def log_with_empty_segment(fault_library):
     """Returns a log whose first segment was sealed empty because the first entry did not fit."""
     log = Log("log")
     log.append([], "--segment-bytes", 16384)
-    log.append(["x" * 80_000], "--segment-bytes", 16384, "--codec", "none")
+    # The edit after that of the roll would drop that segment.
+    fault = Fault(fault_library, log.path, "pwrite", "EIO", nth=2, files="MANIFEST-0")
+    arguments = ["x" * 80_000], "--segment-bytes", 16384, "--codec", "none"
+    log.append(*arguments, env=fault.env, status=None)
+    log.append(*arguments)
     return log
 
 
