@@ -21,6 +21,9 @@
 
 #if defined(__linux__)
 #include <linux/futex.h>
+#include <sys/prctl.h>
+#include <sys/quota.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #elif defined(__APPLE__)
 #include <os/os_sync_wait_on_address.h>
@@ -147,7 +150,23 @@ int raftlog_lacks_inodes(const char *path) {
   return statvfs(path, &s) == 0 && s.f_files > 0 && s.f_favail < 16;
 }
 
-uint64_t raftlog_free_bytes(const char *path) {
+#ifdef SYS_quotactl_fd
+// Returns the part of `bytes` that a quota leaves to a user or group. Root has no quota.
+static uint64_t within_quota(uint64_t bytes, int directory, int type, unsigned id) {
+  struct dqblk q;
+  if (id == 0 || syscall(SYS_quotactl_fd, directory, QCMD((unsigned)Q_GETQUOTA, type), id, &q) != 0)
+    return bytes;
+  // Writes above a soft limit begin to fail once its grace period ends.
+  uint64_t limits[] = {q.dqb_bsoftlimit * 1024, q.dqb_bhardlimit * 1024};
+  for (int i = 0; i < 2; i++) {
+    uint64_t rest = limits[i] > q.dqb_curspace ? limits[i] - q.dqb_curspace : 0;
+    if (limits[i] > 0 && rest < bytes) bytes = rest;
+  }
+  return bytes;
+}
+#endif
+
+uint64_t raftlog_free_bytes(const char *path, int directory) {
   if (raftlog_lacks_inodes(path)) return 0;
 #ifdef __APPLE__
   // Darwin's statvfs has 32-bit block counts, which cannot represent 16 TiB of 4 KiB blocks.
@@ -157,7 +176,17 @@ uint64_t raftlog_free_bytes(const char *path) {
 #else
   struct statvfs s;
   if (statvfs(path, &s) != 0) return UINT64_MAX;
-  return (uint64_t)s.f_bavail * (uint64_t)s.f_frsize;
+  uint64_t bytes = (uint64_t)s.f_bavail * (uint64_t)s.f_frsize;
+#ifdef SYS_quotactl_fd
+  // statvfs shows only project quotas. A seccomp filter may kill a process that asks for the others.
+  struct stat status;
+  if (prctl(PR_GET_SECCOMP) == 0 && fstat(directory, &status) == 0) {
+    gid_t group = status.st_mode & S_ISGID ? status.st_gid : getegid();
+    bytes = within_quota(bytes, directory, USRQUOTA, geteuid());
+    bytes = within_quota(bytes, directory, GRPQUOTA, group);
+  }
+#endif
+  return bytes;
 #endif
 }
 

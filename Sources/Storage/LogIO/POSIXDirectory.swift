@@ -309,7 +309,7 @@ public final class POSIXDirectory: StorageDirectory {
 
   /// The number of bytes available on the directory's file system, or `UInt64.max` if unknown.
   public var freeBytes: UInt64 {
-    let free = unsafe raftlog_free_bytes(path)
+    let free = unsafe raftlog_free_bytes(path, descriptor)
     return free + min(DeletedFile.bytes(at: path), .max - free)
   }
   /// Whether so few files can be created that `freeBytes` is 0.

@@ -55,7 +55,7 @@ static void check_system_calls(void) {
   assert(raftlog_fallocate(first, 4096, 8192) == 0 && lseek(first, 0, SEEK_END) == 12288);
   assert(raftlog_is_locked(second) == 0 && raftlog_try_lock(first) == 0);
   assert(raftlog_is_locked(second) == 1 && raftlog_try_lock(second) == -1 && errno == EAGAIN);
-  assert(raftlog_free_bytes(".") > 0 && raftlog_free_bytes(".") < UINT64_MAX);
+  assert(raftlog_free_bytes(".", -1) > 0 && raftlog_free_bytes(".", -1) < UINT64_MAX);
   uint32_t word = 0;
   raftlog_thread thread;
   assert(raftlog_thread_create(&thread, wake, &word) == 0);

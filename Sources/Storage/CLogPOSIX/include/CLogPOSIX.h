@@ -54,7 +54,8 @@ void raftlog_thread_detach(raftlog_thread thread);
 int raftlog_lacks_inodes(const char *path);
 
 /// Returns the number of bytes available on the file system of `path`, or UINT64_MAX if unknown.
-uint64_t raftlog_free_bytes(const char *path);
+/// `directory` is a descriptor of `path`, through which Linux reports user and group quotas.
+uint64_t raftlog_free_bytes(const char *path, int directory);
 
 /// Returns the peak resident set size in bytes, or 0 if getrusage(2) fails.
 uint64_t raftlog_peak_resident_bytes(void);

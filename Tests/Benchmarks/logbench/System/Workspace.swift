@@ -55,7 +55,7 @@ final class Workspace: Sendable {
   var hostCounters: HostCounters { .now(disk) }
 
   /// The space available on the workspace's file system.
-  var freeBytes: Int { Int(clamping: unsafe raftlog_free_bytes(path)) }
+  var freeBytes: Int { Int(clamping: unsafe raftlog_free_bytes(path, -1)) }
 
   /// Returns the disk space allocated to a file, or to a directory and its contents.
   static func allocatedBytes(_ path: String) -> Int {
