@@ -12,15 +12,18 @@ final class PollNotifier: ChannelInboundHandler, @unchecked Sendable {
   typealias InboundIn = ByteBuffer
 
   private var channel: (any Channel)?
+  private var hasPipe = false
   private var waiting: [WorkItem] = []
 
-  /// Creates the pipe on `loop`. It closes with the loop, or with `shared`.
+  /// Creates the pipe on `loop`, once. It closes with the loop, or with `shared`.
   func open(on loop: any EventLoop, shared: SharedEventLoop?) {
+    guard !hasPipe else { return }
     #if os(Linux)
       guard let pipe = try? FileDescriptor.pipe(options: .closeOnExec) else { return }
     #else
       guard let pipe = try? FileDescriptor.pipe() else { return }
     #endif
+    hasPipe = true
     NIOPipeBootstrap(group: loop)
       .channelInitializer { [self] channel in
         loop.makeCompletedFuture {

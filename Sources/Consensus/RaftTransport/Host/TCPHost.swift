@@ -44,6 +44,8 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   // These properties are confined to the event loop.
   private let polls = PollNotifier()
   package private(set) lazy var turns = TurnScheduler(on: self, runAfterPoll: polls.notify)
+  /// The time that `pendingWork` has taken since it last waited for a poll, or nil during that wait.
+  private var timeSincePoll: Duration? = .zero
   private var links: [PeerLink] = []
   private weak var delegate: (any PeerDelegate)?
   private var listener: (any Channel)?
@@ -111,9 +113,25 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
         items.append(WorkItem(run: work))
         return items.count == 1
       }
-      if isFirst { loop.execute { [self] in runPendingWork() } }
+      if isFirst { loop.execute { [self] in runBetweenPolls() } }
       return true
     }
+  }
+
+  /// Work that always submits more work must not keep the loop from reading its sockets.
+  private func runBetweenPolls() {
+    guard let earlier = timeSincePoll else { return }
+    let start = now
+    runPendingWork()
+    let total = earlier + now - start
+    timeSincePoll = total
+    guard total >= .milliseconds(4), !isNetworkClosed else { return }
+    polls.open(on: loop, shared: shared)
+    let isWaiting = polls.notify { [self] in
+      timeSincePoll = .zero
+      runBetweenPolls()
+    }
+    timeSincePoll = isWaiting ? nil : .zero
   }
 
   private func runPendingWork() {
@@ -158,7 +176,9 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   package func sleep(_ time: Duration) { BlockingThread.sleep(for: time) }
 
   package func shutdown() async {
-    isShutDown.withLock { $0 = true }
+    isShutDown.withLock {
+      if !exchange(&$0, with: true) { loop.execute { [self] in runPendingWork() } }
+    }
     tls?.stop()
     // Drain the event loop first, because its remaining tasks may submit work to the lanes.
     if let shared { await shared.close() } else { try? await loop.submit {}.get() }
