@@ -24,6 +24,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   private struct Lifecycle {
     var hasRun = false
     var isStopRequested = false
+    var isInterrupted = false
     var lock: (any DirectoryLock)?
   }
 
@@ -47,6 +48,8 @@ public class ClusterNode: Service, @unchecked Sendable {
     self.executor = executor
     applier = Applier(state)
     tracer = configuration.tracer is NoOpTracer ? nil : configuration.tracer
+    // Child tasks inherit an executor without retaining it, so it must live as long as the node.
+    taskExecutor = ForwardingExecutor { [runtime] in runtime.load()?.host.execute($0) ?? false }
   }
 
   /// The lowest `NodeOptions.stateBytesMax` of this node and the voters that it has contacted.
@@ -103,6 +106,17 @@ public class ClusterNode: Service, @unchecked Sendable {
   public final func stop() {
     lifecycle.withLock { $0.isStopRequested = true }
     if let runtime = runtime.load() { runtime.stop() } else { endWithoutRunning(.success(())) }
+  }
+
+  /// Stops a node whose application keeps running, and must learn of that through an error.
+  final func interrupt() {
+    lifecycle.withLock { $0.isInterrupted = true }
+    stop()
+  }
+
+  /// Whether the application has stopped the node, so that its sequences end without an error.
+  final var hasShutDown: Bool {
+    if case .success? = outcome { !lifecycle.withLock { $0.isInterrupted } } else { false }
   }
 
   /// Locks the data directory and creates the runtime on a custom host, without starting it.
@@ -206,9 +220,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   ///
   /// Pass it to `withTaskExecutorPreference`. The node does nothing else while such a task runs, so
   /// the task must do little between suspensions, and must never block.
-  public final var taskExecutor: any TaskExecutor {
-    ForwardingExecutor { [self] in runtime.load()?.host.execute($0) ?? false }
-  }
+  public final let taskExecutor: any TaskExecutor
 
   /// The runtime, for callers that use callbacks instead of tasks. Call `prepare` first.
   package final var preparedRuntime: NodeHandle { runtime.load()! }
@@ -267,6 +279,8 @@ public class ClusterNode: Service, @unchecked Sendable {
 
   /// Adds the outage or the failure of the node to an error that it may have caused.
   final func addingCause(to error: ReplicatedLogError) async -> ReplicatedLogError {
+    // A request can fail without suspending, and its caller may retry at once on `taskExecutor`.
+    if runtime.load()?.host.isOnLoop == true { await Task.yield() }
     if error.code == .notLeader { return runtime.load()?.explain(error) ?? error }
     // Pending requests fail just before the node records its outcome. A status request runs after
     // that on the event loop, and fails only if the node has stopped.

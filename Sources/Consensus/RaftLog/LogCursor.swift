@@ -54,7 +54,7 @@ struct LogCursor: Sendable {
     } catch {
       if Task.isShuttingDownGracefully { return false }
       let error = error as? ReplicatedLogError ?? .cancelledBeforeStart
-      if error.code == .stopped, case .success? = node.outcome { return false }
+      if error.code == .stopped, node.hasShutDown { return false }
       // A following read has no timeout, but a removed node receives no more entries.
       guard error.code == .notLeader, !error.isFromRemovedNode else { throw error }
       try? await node.preparedRuntime.waitForRetry()

@@ -64,7 +64,7 @@ public struct StateUpdates<Value: Sendable>: AsyncSequence, Sendable {
       // A shutdown may have cancelled the wait or the closure's query.
       guard !Task.isShuttingDownGracefully else { return nil }
       if case .failure(let error as ReplicatedLogError) = result, error.code == .stopped,
-        case .success? = updates.node.outcome
+        updates.node.hasShutDown
       {
         return nil
       }

@@ -238,7 +238,7 @@ public final class SegmentedLog: Sendable {
   /// readable, so that a reader can finish.
   ///
   /// A log that is deallocated without being closed abandons its queued requests. The next open
-  /// then recovers it as if the process had crashed.
+  /// then recovers it as if the process had crashed. On `taskExecutor`, its lock outlasts it briefly.
   ///
   /// - Throws: `LogError` with `poisoned` if the log could not shut down cleanly.
   public func close() async throws(LogError) {

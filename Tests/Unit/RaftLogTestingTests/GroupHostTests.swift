@@ -201,6 +201,16 @@ import Testing
     }
   }
 
+  @Test func followerOfAMovedReplicaGetsAnError() async throws {
+    try await withHosts { hosts in
+      var entries = try await hosts[1].group("a")!.follow().makeAsyncIterator()
+      #expect(try await entries.next() != nil)
+      try await hosts[2].setMembers(of: "a", to: [2, 3])
+      try await hosts.sleep(for: .seconds(10))
+      await #expect(throws: ReplicatedLogError.self) { try await entries.next() }
+    }
+  }
+
   @Test func sleepKeepsTheEvidenceOfARollback() async throws {
     try await withHosts { hosts in
       let (leader, victim) = (leader(hosts), leader(hosts) % 3 + 1)

@@ -1,6 +1,9 @@
 import LogStorage
+import NIOCore
+import NIOPosix
 import RaftLog
 import RaftRuntime
+import Synchronization
 import TestSupport
 import Testing
 
@@ -16,6 +19,41 @@ import Testing
       log = nil
       await Task.yield()
     }
+  }
+
+  enum Poll: CaseIterable { case yield, status, rejectedAppend }
+
+  @Test(arguments: Poll.allCases) func busyTaskLetsTheLoopReadSockets(poll: Poll) async throws {
+    let loop = MultiThreadedEventLoopGroup.singleton.next()
+    var configuration = NodeConfiguration.forTests(directory.path)
+    configuration.eventLoopGroup = loop
+    let node = ReplicatedLog<Bytes>(configuration: configuration)
+    let isAccepted = Atomic(false)
+    let oversized = Bytes([UInt8](repeating: 0, count: 5 << 20))
+    let listener = try await ServerBootstrap(group: loop).childChannelInitializer {
+      isAccepted.store(true, ordering: .relaxed)
+      return $0.close()
+    }.bind(host: "127.0.0.1", port: 0).get()
+    try await node.withRunning {
+      try await withTaskExecutorPreference(node.taskExecutor) {
+        try await node.append([1])
+        _ = ClientBootstrap(group: loop).connect(to: listener.localAddress!)
+        while !isAccepted.load(ordering: .relaxed) {
+          switch poll {
+          case .yield: await Task.yield()
+          case .status: _ = try await node.status()
+          case .rejectedAppend: #expect((try? await node.append(oversized)) == nil)
+          }
+        }
+      }
+    }
+    try await listener.close()
+  }
+
+  @Test func nodeKeepsTheExecutorThatChildTasksInherit() {
+    let node = ReplicatedLog<Bytes>(configuration: .forTests(directory.path))
+    weak let executor = node.taskExecutor
+    #expect(executor != nil && executor === node.taskExecutor)
   }
 
   @Test func taskOnTheEventLoopOutlivesItsNode() async throws {

@@ -98,7 +98,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
     guard let (node, _, directory) = state.withLock({ $0.running }), openNode === node,
       directory.hasLostItsLog
     else { return }
-    node.stop()
+    node.interrupt()
   }
 
   /// Starts the replica before those for which no request waits.
@@ -277,6 +277,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
 
   private func stopNode() async {
     guard let node else { return }
+    if runtime.ending.currentResult == nil { node.interrupt() }
     // The loop of a simulated host that was killed runs nothing more.
     if runtime.loop.execute({}) { node.stop() } else { node.preparedRuntime.abandon() }
     try? await node.releaseResources()
