@@ -341,7 +341,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     peers.updateMembers(from: member)
     // Write the snapshot at full speed if disk space is low, because compaction cannot free space
     // until the snapshot is complete.
-    if member.node.isTakingSnapshot { io.setThrottling(!member.node.isLowOnSpace) }
+    io.setThrottling(!(member.node.isTakingSnapshot && member.node.isLowOnSpace))
     if let index = leaderReadyIndex, member.applyScheduler.target >= index {
       member.applyScheduler.expedite(through: index)
     }
