@@ -145,7 +145,7 @@ public struct Restore: Sendable {
       let writing = PipelineStage<Batch>(usesThread: usesThreads) { try log.append($0) }
       defer { writing.wait() }
       let encoding = PipelineStage<[Entry]>(usesThread: usesThreads) {
-        for batch in try encoder.encode($0) { try writing.send(batch, bytes: batch.bytes.count) }
+        for batch in encoder.add($0) { try writing.send(batch, bytes: batch.bytes.count) }
       }
       defer { encoding.wait() }
       try archive.read(ClosedRange(range), in: catalog) { entries in
@@ -167,6 +167,16 @@ public struct Restore: Sendable {
         progress(1 - (1 - logShare) * Double(state.remaining) / total)
         return try archive.decoding(base) { try state.next() }
       }
+    }
+    // Without room for its next snapshot, a node could never compact the restored entries.
+    let needed = base.size + options.reserveBytes + 2 * options.initialSegmentBytes
+    if catalog.history.isCluster, case let free = directory.freeBytes, free < needed {
+      let alternative = ", or restore the snapshot at index \(base.last.index)"
+      throw LogError(
+        .diskFull,
+        "the restored node would have \(free) bytes free, and needs \(needed) for its next "
+          + "snapshot; add space"
+          + ((1..<max(index, 1)).contains(base.last.index) ? alternative : ""))
     }
     return log.group
   }

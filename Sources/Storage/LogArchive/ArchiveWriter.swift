@@ -19,7 +19,6 @@ package struct ArchiveWriter {
   }
 
   private typealias Epoch = (id: UInt64, firstIndex: LogIndex)
-  private static let batchBytes = 256 << 10
   private static let chunkBytes = 1 << 20
   /// The links that outlive their entries, so that the backup of a stale member is not a fork.
   private static let oldLinksMax = 1024
@@ -39,7 +38,7 @@ package struct ArchiveWriter {
   private var lastIndex: LogIndex = 0
   private var unsentLinks: [ArchiveObject] = []
   /// The entries for the next object.
-  private var pending: (entries: [Entry], bytes: Int) = ([], 0)
+  private var pending: (batches: [[Entry]], bytes: Int) = ([], 0)
   /// What this writer has stored or read back.
   private var intact = (entries: RangeSet<LogIndex>(), bases: Set<ArchiveObject>())
   private var corruptions: [ArchiveError] = []
@@ -252,36 +251,26 @@ package struct ArchiveWriter {
     }
   }
 
-  /// Adds committed entries to the next object, and stores it once it is full.
+  /// Adds committed entries of one batch to the next object, and stores it once it is full.
   package mutating func append(_ entries: [Entry]) throws(ArchiveError) {
     guard let first = entries.first else { return }
-    if pending.entries.last?.index != first.index - 1 { try flush() }
-    pending.entries += entries
+    if pending.batches.last?.last?.index != first.index - 1 { try flush() }
+    pending.batches.append(entries)
     pending.bytes += entries.reduce(0) { $0 + $1.payload.count + MemoryLayout<Entry>.stride }
     if pending.bytes >= Archive.objectBytes { try flush() }
   }
 
   /// Stores the entries that have been appended.
   package mutating func flush() throws(ArchiveError) {
-    let entries = exchange(&pending, with: ([], 0)).entries
-    guard let last = entries.last else { return }
-    var (batches, rest) = ([Bytes](), entries[...])
-    while let first = rest.first {
-      var builder = BatchBuilder(group: catalog.history.group, firstIndex: first.index)
-      while let entry = rest.first,
-        builder.fits(
-          payload: entry.payload.count, term: entry.term, time: entry.time, limit: Self.batchBytes)
-      {
-        builder.append(entry)
-        rest.removeFirst()
-      }
-      batches.append(builder.finish(.automatic).body)
-    }
-    let times = entries.lazy.map(\.time)
+    let sources = exchange(&pending, with: ([], 0)).batches
+    guard let last = sources.last?.last else { return }
+    var merger = BatchMerger(group: catalog.history.group, compression: .automatic)
+    let batches = (sources.flatMap { merger.add($0) } + merger.finish()).map(\.bytes)
+    let times = sources.joined().lazy.map(\.time)
     let object = ArchiveObject(
       history: label(at: last.index), kind: .entries,
       checksum: batches.reduce(0) { CRC32C.extend($0, with: $1.span) },
-      previous: LogPosition(index: entries[0].index - 1),
+      previous: LogPosition(index: sources[0][0].index - 1),
       last: LogPosition(term: last.term, index: last.index), times: times.min()!...times.max()!,
       size: batches.reduce(0) { $0 + $1.count }, parent: trimmedIndex)
     var chunks = batches.makeIterator()

@@ -60,6 +60,18 @@ import Testing
     }
   }
 
+  @Test func entriesThatShareContentKeepTheirSize() async throws {
+    var (random, options) = (SplitMix64(seed: 1), LogOptions())
+    (options.engine.batchBytesMax, options.engine.compression) = (4 << 20, .lz4)
+    let body = (0..<48_000).map { $0 % 100 < 70 ? UInt8(truncatingIfNeeded: random.next()) : 0 }
+    try await SegmentedLog.withLog(at: dataDirectory, options: options) {
+      _ = try await $0.append(contentsOf: Array(repeating: Bytes(body), count: 80))
+    }
+    let archive = try Archive(url: location)
+    let catalog = try await archive.backUp(dataDirectory: dataDirectory).catalog
+    #expect(catalog.objects.reduce(0) { $0 + $1.size } < 2 * body.count)
+  }
+
   /// Backs up a log whose 12 MiB take several objects.
   private func backUpLargeLog() async throws -> (Archive, ArchiveCatalog) {
     try await SegmentedLog.withLog(at: dataDirectory) { log in

@@ -10,43 +10,6 @@ import Raft
 /// Quorum recovery and restore use it. Entries keep their indices, terms, times and payloads,
 /// because state machines refer to them. The caller must discard the directory if writing fails.
 package struct NewLog: ~Copyable {
-  /// Forms batches that are dense, and small enough for a cleaner on a small disk.
-  ///
-  /// The entries must not grow. Those with equal times may have been compressed together, so they
-  /// stay together, and no sample decides whether to compress them.
-  package struct Encoder {
-    private static let batchBytesMin = 256 << 10
-
-    fileprivate let group: UID, batchBytesMax: Int
-    /// The last time in the copied log.
-    fileprivate var time: LogTime
-    fileprivate var batch: (entries: [Entry], bytes: Int) = ([], 0)
-
-    /// Adds entries, and returns the batches that they complete.
-    package mutating func encode(_ entries: [Entry]) throws -> [Batch] {
-      var batches: [Batch] = []
-      for entry in entries {
-        let bytesMax = Self.batchBytesMin + (entry.time == time ? batchBytesMax : 0)
-        if let first = batch.entries.first,
-          batch.bytes + entry.payload.count > bytesMax || entry.time < time
-            || !BatchBuilder.spans(first, entry)
-        {
-          batches += try finish()
-        }
-        batch.entries.append(entry)
-        batch.bytes += entry.payload.count + Layout.tableRow
-        time = entry.time
-      }
-      return batches
-    }
-
-    fileprivate mutating func finish() throws -> [Batch] {
-      let entries = exchange(&batch, with: ([], 0)).entries
-      return entries.isEmpty
-        ? [] : [try Batch(encoding: entries, group: group, compression: .thorough)]
-    }
-  }
-
   /// The number of bytes that are queued before a sync.
   private static let pendingBytesMax = 768 << 10
 
@@ -58,8 +21,10 @@ package struct NewLog: ~Copyable {
   private var engine: LogEngine
   private var driver: SynchronousDriver
   private var pendingBytes = 0
+  /// The last time in the copied log.
+  private var time: LogTime
   /// A caller may encode on another thread with a copy, and must then store it before `close`.
-  package var encoder: Encoder
+  package var encoder: BatchMerger
 
   package var group: UID { engine.group }
 
@@ -107,7 +72,9 @@ package struct NewLog: ~Copyable {
     if node == nil, time != nil { _ = try engine.recordSnapshot() }
     self.directory = directory
     self.boundary = boundary
-    encoder = Encoder(group: group, batchBytesMax: options.batchBytesMax, time: time ?? .epoch)
+    self.time = time ?? .epoch
+    // The entries must not grow, so no sample decides whether to compress them.
+    encoder = BatchMerger(group: group, compression: .thorough)
     self.random = random
     self.engine = engine
     self.driver = driver
@@ -120,11 +87,12 @@ package struct NewLog: ~Copyable {
   }
 
   package mutating func append(_ entries: [Entry]) throws {
-    for batch in try encoder.encode(entries) { try append(batch) }
+    for batch in encoder.add(entries) { try append(batch) }
   }
 
   package mutating func append(_ batch: Batch) throws {
     let ticket = try engine.append(batch, from: batch.header.firstIndex)
+    time = batch.header.lastTime
     pendingBytes += batch.bytes.count + Layout.page
     guard pendingBytes >= Self.pendingBytesMax else { return }
     pendingBytes = 0
@@ -136,9 +104,9 @@ package struct NewLog: ~Copyable {
   /// Syncs and closes the log. For a cluster, it first appends the new configuration and
   /// `command`. As the only voter, the node will commit them and with them all earlier entries.
   package mutating func close(appending command: Bytes? = nil) throws {
-    for batch in try encoder.finish() { try append(batch) }
+    for batch in encoder.finish() { try append(batch) }
     if let member {
-      let (index, time) = (engine.lastIndex + 1, encoder.time)
+      let index = engine.lastIndex + 1
       let members = try Configuration([member]).encoded
       try append([
         Entry(index: index, term: term, time: time, kind: .configuration, payload: members)
@@ -147,7 +115,7 @@ package struct NewLog: ~Copyable {
         try append([Entry(index: index + 1, term: term, time: time, payload: command)])
       }
     }
-    for batch in try encoder.finish() { try append(batch) }
+    for batch in encoder.finish() { try append(batch) }
     let ticket = try engine.close()
     try driver.run(&engine, untilDurable: ticket)
   }
