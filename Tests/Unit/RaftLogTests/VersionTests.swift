@@ -184,6 +184,27 @@ extension TestCluster {
 
   // MARK: Upgrades
 
+  @Test func versionRisesOnFullDisks() async throws {
+    let state = Journal<One>(events: [String(repeating: "x", count: 400_000)])
+    let old = try TestCluster { ReplicatedStateMachine(state, codec: .json, configuration: $0) }
+    let new = old.withProgram(Journal<Two>.node)
+    try old.perform(1)
+    // Shrink the disks until the nodes are above their thresholds.
+    for kib in stride(from: 2048, to: 0, by: -32) {
+      for id in old.nodes { old[diskOf: id].capacity = kib << 10 }
+      old.advance(by: .seconds(1))
+      if (try? old.perform(1)) == nil { break }
+    }
+    for id in old.nodes {
+      let capacity = old[diskOf: id].capacity
+      try new.restart(id)
+      new[diskOf: id].capacity = capacity
+    }
+    #expect(try await new.activeVersions() == [2])
+    let error = #expect(throws: ReplicatedLogError.self) { try new.perform(2) }
+    #expect(error?.code == .storage)
+  }
+
   @Test func versionRisesWithTheLastMember() async throws {
     let old = try TestCluster(node: Journal<One>.node)
     let new = old.withProgram(Journal<Three>.node)

@@ -56,7 +56,8 @@ package enum ControlEntry: Hashable, Sendable {
   func options(fence: Term?) -> ProposalOptions {
     let use: SpaceUse =
       switch self {
-      case .retention, .comparison, .tick: .deletion
+      // The command that frees space may need the new version.
+      case .retention, .comparison, .tick, .version: .deletion
       default: .growth
       }
     return ProposalOptions(fence: fence, kind: .control, spaceUse: use)
