@@ -16,8 +16,8 @@ import pytest
 import redis
 
 from harness.cluster import Node
-from harness.faults import overwrite
-from harness.process import TIMEOUT, raftlog, spawn
+from harness.faults import compile_fault_library, overwrite, preload
+from harness.process import TIMEOUT, Exit, raftlog, spawn, walinspect
 
 pytestmark = pytest.mark.slow
 
@@ -87,6 +87,32 @@ def test_records_do_not_grow_when_they_are_rewritten(cluster, tool):
     assert node.call("XLEN", "inbox0") == count
     cluster.wait_until(lambda: live_bytes(node) < live + 3 * MIB, "the end of the cleaning")
     raftlog("scrub", "--at", node.client_address)
+
+
+def test_paced_cleaner_adds_no_markers(cluster):
+    """Each batch takes two pages, and so much of the cleaner's rate that the log becomes idle."""
+    node = cluster.start("--log-max", 16 * MIB, size=1)[1]
+    count = fill(node, lambda: [("XADD", "s", "*", "f", os.urandom(2000) * 450)])
+    while node.metric("raftlog_relocated_records_total") < count:
+        delete_nothing(node, MIB // 2)
+    node.stop()
+    frames = re.findall(r"frame \d+: (\w+)", walinspect("dump", node.log).stdout)
+    assert frames.count("batch") > 0.9 * len(frames)
+
+
+def test_restore_fails_without_room_for_the_next_snapshot(network):
+    network.create(1, volume_bytes=64 * MIB)
+    node = network.start(size=1)[1]
+    fill(node, lambda: [("SET", os.urandom(8), os.urandom(100_000))])
+    network.wait_until(lambda: node.try_call("RAFT", "SNAPSHOT"), "a snapshot")
+    node.stop()
+    raftlog("backup", "--data", node.log, "--to", "archive")
+    shutil.rmtree(node.log.path)
+    (node.volume / "ballast").write_bytes(bytes(16 * MIB))
+    restore = "restore", "--from", "archive", "--data", node.log
+    assert "for its next snapshot" in raftlog(*restore, status=Exit.NO_SPACE).stderr
+    (node.volume / "ballast").unlink()
+    raftlog(*restore)
 
 
 def number():
@@ -349,6 +375,31 @@ def test_leader_serves_reads_while_no_follower_can_store_its_last_entry(network)
     for node in followers:
         (node.volume / "ballast").unlink()
     wait_for_space(leader)
+
+
+@pytest.mark.parametrize("mib", [32, 64])
+def test_full_node_can_delete_after_another_process_takes_the_rest(network, mib):
+    network.create(1, volume_bytes=mib * MIB)
+    node = network.start(size=1)[1]
+    fill(node, lambda: [("SET", os.urandom(8), os.urandom(5000)) for _ in range(20)])
+    network.wait_until(lambda: node.try_call("RAFT", "SNAPSHOT"), "a snapshot")
+    network.wait_until((node.log.path / "headroom").exists, "the headroom")
+    with open(node.volume / "ballast", "wb", buffering=0) as ballast, contextlib.suppress(OSError):
+        while True:
+            ballast.write(bytes(MIB))
+    network.wait_until(lambda: node.try_call("FLUSHALL"), "the deletion")
+    wait_for_space(node)
+
+
+@pytest.mark.linux
+def test_capacity_follows_the_quota_of_the_user(cluster, scratch):
+    node = cluster.start(size=1)[1]
+    node.stop()
+    node.start(env=preload(compile_fault_library(scratch, "user_quota")))
+    cluster.wait_until_ready()
+    cluster.wait_until(
+        lambda: 200 * MIB < int(node.status()["space_capacity"]) < 220 * MIB, "the capacity"
+    )
 
 
 def test_padding_between_compressed_records_is_not_live_data(cluster):

@@ -126,6 +126,20 @@ private struct IndexedBlobs: StateMachine {
     try cluster.perform(Blobs.set(0))
   }
 
+  /// A command that only reorders the state can undo its compression.
+  @Test func compressibleStateCountsWithItsFullSize() throws {
+    let cluster = try Blobs.cluster(nodes: 1)
+    cluster[diskOf: 1].capacity = Self.capacity
+    cluster.advance(by: .seconds(1))
+    let stored = (0...UInt8.max).prefix {
+      (try? cluster.perform(Bytes([UInt8](repeating: $0, count: 16_000)))) != nil
+    }
+    #expect((15...32).contains(stored.count))
+    for key in stored { try cluster.perform(Blobs.delete(Int(key))) }
+    cluster.advance(by: .seconds(3))
+    try cluster.perform(Blobs.set(0))
+  }
+
   /// The failure releases the headroom, which is meant for deletions.
   @Test func failedSnapshotStopsGrowthBeforeTheNextMeasurement() async throws {
     let cluster = try Blobs.cluster(nodes: 1)

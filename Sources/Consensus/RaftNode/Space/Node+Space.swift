@@ -71,9 +71,9 @@ extension Node {
 
   private var newestSnapshotBytes: Int { snapshots.newest?.bytes ?? 0 }
 
-  /// See `SpaceBudget.Usage.savedSnapshotBytes`. It matters only if a cleaner depends on snapshots.
+  /// See `SpaceBudget.Usage.savedSnapshotBytes`.
   private var savedSnapshotBytes: Int {
-    guard retention.liveData != nil, let newest = snapshots.newest else { return 0 }
+    guard let newest = snapshots.newest else { return 0 }
     return max((space.stateBytes[newest.uid] ?? 0) - newest.bytes, 0)
   }
 
@@ -206,8 +206,10 @@ extension Node {
 
   private mutating func limitEngine(_ usage: SpaceBudget.Usage) {
     let (step, options) = (budget.report.stepBytes, engine.options)
+    // A full node has room for four steps.
     let headroom = min(
-      3 * options.reserveBytes, (usage.quota ?? .max) / 16, (usage.capacity ?? .max) / 4)
+      3 * options.reserveBytes, max(2 * options.reserveBytes, 4 * step), (usage.quota ?? .max) / 16,
+      (usage.capacity ?? .max) / 4)
     // The headroom is a part of the free space. A node that writes nothing has no use for it.
     let hasGrown = exchange(&space.checkedAppendedBytes, with: appendedBytes) != appendedBytes
     if !budget.fits(logBytes: headroom) {
@@ -225,6 +227,8 @@ extension Node {
     state.engine.limitSegments(toBytes: needsSmallest ? 0 : step)
     state.engine.limitRepacking(toBytes: budget.repackBytesMax, padding: budget.toleranceBytes)
     limitRepacking()
+    // A marker after each of the cleaner's entries would make the moved records grow.
+    state.engine.writesMarkers = !budget.report.needsCleaning
     // Preallocation must not take the space of the next snapshot, as long as that can free any.
     // Nothing paces a follower outside of the quorum, so half a step also stays free for a repack.
     let slack = (core.roleKind == .leader ? min(step, usage.stepBytesMin) : step) / 2

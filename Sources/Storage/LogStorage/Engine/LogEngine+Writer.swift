@@ -186,7 +186,8 @@ extension LogEngine {
   /// failed write.
   private mutating func markerJob() -> DiskJob? {
     markerDeadline = nil
-    guard appender.bytesFreeForMarker >= Layout.page, appender.isSynced, !appender.isTainted
+    guard writesMarkers, appender.bytesFreeForMarker >= Layout.page, appender.isSynced,
+      !appender.isTainted
     else { return nil }
     let write = appender.frameMarker(manifestEdit: manifestWriter.editNumber)
     let file = appender.fileName

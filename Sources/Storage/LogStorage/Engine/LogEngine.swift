@@ -109,6 +109,8 @@ package struct LogEngine: ~Copyable {
   /// The time at which the next sync marker is due, or `nil` if none is scheduled. The marker is
   /// written only if the write queue is empty.
   var markerDeadline: Duration?
+  /// Without sync markers, only the watermark records that the last frame was synced.
+  package var writesMarkers = true
   var lastWriteTime = Duration.zero
   /// Whether the last write was small and followed a pause, so that another pause is likely.
   var isFillDue = false

@@ -67,6 +67,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   func didStart(_ node: Node, on host: SimulatedHost) {
     var cleaning = CleaningPolicy()
     cleaning.stepBytes = SmallDisks.stepBytes * 15 / 32
+    // As in production, the log becomes idle between two steps.
+    cleaning.bytesPerSecond /= 8
     servers.start(
       node, on: host, KeyspaceServices(node, on: host, cacheBytes: 0, cleaning: cleaning))
   }
