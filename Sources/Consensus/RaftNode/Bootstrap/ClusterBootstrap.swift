@@ -209,7 +209,7 @@ package struct ClusterBootstrap: Sendable {
   private static func foreignClusterMessage(for peer: PeerIdentity, _ id: NodeID) -> String {
     "node \(peer.id) belongs to cluster \(peer.group.map { "\($0)" } ?? "unknown"), which does not "
       + "include this data directory. Listing a node as a peer does not add it to an existing "
-      + "cluster: start node \(id) with the join option (`--join` or NodeConfiguration.join), then "
+      + "cluster: start node \(id) with the join option (`--join`, `join` or `joinsCluster`), then "
       + "add it on the leader. If node \(id) has lost its disk, add a new node to that "
       + "cluster to replace it. To create a separate cluster, check the peer addresses"
   }
