@@ -201,6 +201,20 @@ import Testing
     }
   }
 
+  @Test(arguments: [0, 30]) func sleepingGroupFollowsAStepOfTheClocks(idle: Int) async throws {
+    try await withHosts { hosts in
+      let log = try await hosts[1].group("a")!
+      let before = try await log.read(log.append([1])).time
+      try await hosts.sleep(for: .seconds(idle))
+      let leader = try await log.status()?.leader
+      for id in NodeID(1)...3 where id != leader {
+        hosts.platform(of: id).host.setWallClockError(milliseconds: 86_400_000)
+      }
+      try await hosts.sleep(for: .seconds(30))
+      #expect(try await log.read(log.append([2])).time > before + .seconds(86_400))
+    }
+  }
+
   @Test func followerOfAMovedReplicaGetsAnError() async throws {
     try await withHosts { hosts in
       var entries = try await hosts[1].group("a")!.follow().makeAsyncIterator()

@@ -15,6 +15,8 @@ final class HostMonitor: @unchecked Sendable {
   private let lane: LanePool.Lane
   private let gauges: [(Gauge, (HostStatus) -> Int)]
   private var (tickCount, nextCheck) = (0, 0)
+  /// The wall clock minus the monotonic clock, in milliseconds, as of its last step.
+  private var clockOffset: Int64?
   private var probeStart: Duration?
   private var load = HostLink.Load()
   /// A transfer is in progress until its group has a leader and, if it slept before, sleeps again.
@@ -48,6 +50,7 @@ final class HostMonitor: @unchecked Sendable {
     tickCount += 1
     let problem = checkLanes() ?? checkDisk(at: now, probes: isRound)
     runtime.record(problem)
+    checkClock()
     let (hosts, removed) = runtime.directory.withLock { ($0.hosts, $0.removedHosts) }
     if removed.contains(runtime.configuration.id)
       || runtime.network.loads.values.contains(where: \.isReceiverRemoved)
@@ -87,6 +90,24 @@ final class HostMonitor: @unchecked Sendable {
       removed: removed)
     runtime.loop.execute(at: now + runtime.electionTimeout / HostLink.silentTicksMax) { [self] in
       tick()
+    }
+  }
+
+  /// Wakes the groups after a step of the wall clock. Otherwise the next entry of a sleeping group
+  /// would have the old time, and could expire at once.
+  private func checkClock() {
+    let loop = runtime.loop
+    let offset = Int64(clamping: loop.wallClockMilliseconds) - loop.now.totalMilliseconds
+    guard clockOffset.map({ ($0 &- offset).magnitude > 1000 }) ?? true,
+      exchange(&clockOffset, with: offset) != nil
+    else { return }
+    // A group that is awake now can fall asleep before it next reads the clocks.
+    for delay in [Duration.zero, .seconds(5)] {
+      loop.execute(after: delay) { [runtime] in
+        for replica in runtime.supervisors.compactMap(\.replica) {
+          runtime.pacer.add(.election, of: replica.group) { replica.wake() }
+        }
+      }
     }
   }
 
