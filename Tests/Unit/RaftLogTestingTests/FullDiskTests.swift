@@ -140,6 +140,22 @@ private struct IndexedBlobs: StateMachine {
     try cluster.perform(Blobs.set(0))
   }
 
+  @Test func emptyLogReleasesItsInternalEntries() async throws {
+    let cluster = try TestCluster(nodes: 1) { ReplicatedLog<Bytes>(configuration: $0) }
+    let log = cluster[1]
+    try await cluster.run {
+      let last = try await log.append([1])
+      try await log.trim(before: last + 1)
+      for bytes in 1...200 { try await log.setRetention(bytes: bytes << 20) }
+      try await log.takeSnapshot()
+      #expect(try await log.storage()?.segments.first?.firstIndex ?? 0 > 100)
+      async let followed = log.follow(from: .after(last)).first { _ in true }
+      try await log.setRetention()
+      let next = try await log.append([2])
+      #expect(try await followed?.index == next)
+    }
+  }
+
   /// The failure releases the headroom, which is meant for deletions.
   @Test func failedSnapshotStopsGrowthBeforeTheNextMeasurement() async throws {
     let cluster = try Blobs.cluster(nodes: 1)

@@ -51,7 +51,7 @@ final class RetentionEnforcer: @unchecked Sendable {
 
   /// The time at which a sleeping leader must check again.
   private var nextExpiry: Duration? {
-    state.policy.age != nil && state.startIndex <= state.lastIndex ? nextSearch : nil
+    state.policy.age != nil && !state.isEmpty ? nextSearch : nil
   }
 
   private func scheduleCheck() {

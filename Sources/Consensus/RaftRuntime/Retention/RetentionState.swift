@@ -26,6 +26,8 @@ package struct RetentionState: Hashable, Sendable {
 
   package init() {}
 
+  /// An empty log retains none of its internal entries, because no trim could release them.
+  package var isEmpty: Bool { startIndex > lastIndex }
   var hasLimit: Bool { bytes > 0 || age > 0 }
 
   package var policy: RetentionPolicy {
@@ -35,7 +37,9 @@ package struct RetentionState: Hashable, Sendable {
 
   /// Records application entries that follow all earlier ones.
   package mutating func append(_ indices: ClosedRange<LogIndex>) {
-    if indices.lowerBound > lastIndex + 1, gaps.count < Self.gapsMax {
+    if isEmpty {
+      startIndex = indices.lowerBound
+    } else if indices.lowerBound > lastIndex + 1, gaps.count < Self.gapsMax {
       gaps.append(lastIndex + 1..<indices.lowerBound)
     }
     lastIndex = indices.upperBound
