@@ -135,7 +135,7 @@ public struct Restore: Sendable {
       in: directory, after: base.previous, time: snapshot?.header.time, term: catalog.lastTerm,
       recovering: (.archive, index),
       as: catalog.history.isCluster ? (id: id, address: address, clusterName: name) : nil,
-      dataBytes: Int(min(entryBytes, 0x1p60)), options: options, seed: seed,
+      options: options, seed: seed,
       reporter: StorageReporter(nil))
 
     let logShare = entryBytes / max(entryBytes + Double(base.size), 1)

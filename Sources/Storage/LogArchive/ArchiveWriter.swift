@@ -264,7 +264,7 @@ package struct ArchiveWriter {
   package mutating func flush() throws(ArchiveError) {
     let sources = exchange(&pending, with: ([], 0)).batches
     guard let last = sources.last?.last else { return }
-    var merger = BatchMerger(group: catalog.history.group, compression: .automatic)
+    var merger = BatchMerger(group: catalog.history.group, compression: .lz4)
     let batches = (sources.flatMap { merger.add($0) } + merger.finish()).map(\.bytes)
     let times = sources.joined().lazy.map(\.time)
     let object = ArchiveObject(

@@ -38,15 +38,13 @@ package struct NewLog: ~Copyable {
   ///   - ancestor: The group ID of the old log or `UID.archive`, and the last entry to copy.
   ///   - node: The only member of the new cluster and its cluster name, or `nil` for a standalone
   ///     log.
-  ///   - dataBytes: The approximate size of the entries. The future quota is unknown, so this
-  ///     determines the size of the segments.
   ///   - options: The options for the new log.
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings.
   package init(
     in directory: any StorageDirectory, after boundary: LogPosition, time: LogTime?, term: Term,
     recovering ancestor: (group: UID, lastIndex: LogIndex),
-    as node: (id: NodeID, address: String, clusterName: ClusterName?)?, dataBytes: Int,
+    as node: (id: NodeID, address: String, clusterName: ClusterName?)?,
     options: EngineOptions, seed: UInt64, reporter: StorageReporter
   ) throws(LogError) {
     var (random, options) = (SplitMix64(seed: seed), options)
@@ -59,7 +57,7 @@ package struct NewLog: ~Copyable {
       clusterName: node?.clusterName, isMember: node != nil,
       seed: random.next(), reporter: reporter)
     var engine = LogEngine(plan.opened, options: options, seed: random.next())
-    engine.limitSegments(toBytes: SpaceBudget.stepBytes(of: dataBytes, atLeast: 0))
+    engine.limitSegments(toBytes: 0)
     var driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)
     if node != nil {
       let ticket = try engine.save(HardState(term: term + 1))
@@ -96,6 +94,8 @@ package struct NewLog: ~Copyable {
     pendingBytes += batch.bytes.count + Layout.page
     guard pendingBytes >= Self.pendingBytesMax else { return }
     pendingBytes = 0
+    // The future disk or quota is unknown, but must hold what has been written.
+    engine.limitSegments(toBytes: SpaceBudget.stepBytes(of: engine.diskBytes, atLeast: 0))
     try driver.run(&engine, untilDurable: ticket)
     // A segment keeps its preallocated space until it is sealed.
     while try driver.runNextJob(of: &engine) {}

@@ -254,7 +254,6 @@ package struct QuorumRecovery: Sendable {
       in: target, after: boundary, time: survivor.snapshot?.info.time, term: term,
       recovering: (group, last.index),
       as: (id, address, clusterName),
-      dataBytes: survivor.log.sources.reduce(0) { $0 + ($1.end?.offset ?? 0) },
       options: options.engine, seed: seed, reporter: reporter)
     defer { log.reportWarnings(to: reporter) }
     do {
