@@ -24,6 +24,8 @@ package struct SpaceBudget: Sendable {
     package var paddingBytes = 0
     /// Any other padding of small frames, and the space that a crash has left after the last entry.
     package var emptyBytes = 0
+    /// The part of `bytes` that is known to lie outside of the retained entries.
+    package var releasedBytes = 0
     /// The uncompressed size of the entries, and of the live records among them.
     package var entryBytes = 0, recordBytes = 0
     /// The uncompressed size of the records in later segments that must move before this one is free.
@@ -34,9 +36,10 @@ package struct SpaceBudget: Sendable {
     package init(_ state: State, bytes: Int) { (self.state, self.bytes) = (state, bytes) }
 
     fileprivate var packedBytes: Int { bytes - paddingBytes }
+    private var liveBytesMax: Int { min(packedBytes - emptyBytes, bytes - releasedBytes) }
     fileprivate var liveBytes: Int {
-      Int(
-        Double(packedBytes - emptyBytes) * min(Double(recordBytes) / Double(max(entryBytes, 1)), 1))
+      let share = min(Double(recordBytes) / Double(max(entryBytes, 1)), 1)
+      return min(Int(Double(packedBytes - emptyBytes) * share), liveBytesMax)
     }
     /// The part of `liveBytes` that is garbage if only the live records are compressible.
     fileprivate var doubtfulBytes: Int {
@@ -45,7 +48,7 @@ package struct SpaceBudget: Sendable {
     /// What the cleaner would write for this segment.
     fileprivate var movedBytes: Int { min(liveBytes, recordBytes) }
     /// The same if the live records were compressible only together with the garbage.
-    fileprivate var movedBytesMax: Int { min(packedBytes - emptyBytes, recordBytes) }
+    fileprivate var movedBytesMax: Int { min(liveBytesMax, recordBytes) }
 
     /// Returns the space that the cleaner needs in order to free this segment. Its entries take up to
     /// a step, however little the segment holds.

@@ -265,6 +265,19 @@ def test_segments_and_records_from_a_larger_quota_can_be_moved(cluster, record_b
     wait_for_space(node)
 
 
+def test_compressed_segment_from_a_larger_quota_can_be_moved(cluster):
+    node = cluster.start("--log-max", 4096 * MIB, size=1)[1]
+    for _ in range(1200):
+        node.call("XADD", "old", "*", "v", b"".join(os.urandom(250) * 4 for _ in range(100)))
+    node.stop()
+    cluster.arguments = ("--log-max", 64 * MIB)
+    node.start()
+    cluster.wait_until_ready()
+    wait_for_space(node)
+    for _ in range(1000):
+        node.call("XADD", "capped", "MAXLEN", 1, "*", "v", os.urandom(50_000))
+
+
 @pytest.mark.parametrize("pause", [0, 0.003, 0.02])
 def test_records_can_be_deleted_while_they_move_under_a_lowered_quota(cluster, pause):
     node = cluster.start("--log-max", 1024 * MIB, size=1)[1]

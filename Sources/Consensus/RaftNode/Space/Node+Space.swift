@@ -10,6 +10,8 @@ struct SpaceState {
   var stateBytes: [UID: Int] = [:]
   /// See `NodeOptions.retainedEntriesAddState`.
   var retainedEntriesAddState = false
+  /// The batches of `Node.oversizedSegments`, which show how much the cleaner has yet to move.
+  fileprivate var batches: [UID: [BatchLocation]] = [:]
   fileprivate var measuredCapacity = 0
   fileprivate(set) var budget = SpaceBudget(SpaceBudget.Usage())
   /// The size of the entries after the boundary of the newest snapshot.
@@ -104,6 +106,26 @@ extension Node {
     return min(newest + growth, live.snapshotBytes) + Layout.page + unapplied
   }
 
+  /// The next two segments from a larger disk that the cleaner will move.
+  private var oversizedSegments: ArraySlice<SegmentRecord> {
+    guard retention.liveData != nil else { return [] }
+    let (released, bytesMax) = (releasedIndex, 2 * budget.report.stepBytes)
+    return engine.manifest.segments.filter {
+      $0.end?.index ?? 0 > released && $0.end?.offset ?? 0 > bytesMax
+    }.prefix(2)
+  }
+
+  /// A segment whose batches the driver should pass to `record(_:of:)`.
+  package var unindexedSegment: SegmentRecord? {
+    oversizedSegments.first { space.batches[$0.uid] == nil }
+  }
+
+  package mutating func record(_ batches: [BatchLocation], of segment: UID) {
+    let needed = oversizedSegments.map(\.uid)
+    space.batches = space.batches.filter { needed.contains($0.key) }
+    space.batches[segment] = batches
+  }
+
   private func measureSegments() -> [SpaceBudget.Segment] {
     let (boundary, released) = (snapshots.newest?.boundary.index ?? 0, releasedIndex)
     let retainsAll = retention.firstIndex != nil && retention.liveData == nil
@@ -122,6 +144,9 @@ extension Node {
       if state == .retained {
         if record.end != nil, engine.isRepacking { segment.paddingBytes = density.paddingBytes }
         if segment.paddingBytes == 0 { segment.emptyBytes += density.sparseFrameBytes }
+        if let first = space.batches[record.uid]?.first(where: { $0.lastIndex > released }) {
+          segment.releasedBytes = segment.bytes - max(density.fileBytes - first.offset, 0)
+        }
         while let extent = extents.first, extent.firstIndex <= last {
           (extents, extentBytes) = (extents.dropFirst(), extent.bytes)
           overhang += extentBytes

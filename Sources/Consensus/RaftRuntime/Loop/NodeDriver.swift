@@ -211,6 +211,14 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   /// A measurement can race with the node's own files, so the median of the last three counts.
   private func measureCapacity(after earlier: ArraySlice<Int> = []) {
     guard let member = stage.member else { return }
+    if let segment = member.node.unindexedSegment {
+      io.run(on: .reader) { [header = segment.header(group: member.node.group)] in
+        try? SegmentIndex.load(segment, header: header, from: $0.open(segment.fileName, .read))
+          .batches
+      } then: { [self] batches in
+        if let batches { stage.member?.record(batches, of: segment.uid) }
+      }
+    }
     let estimate = member.node.fileBytes
     io.run(on: .reader) { directory in
       let lacksInodes = (directory as? POSIXDirectory)?.lacksInodes ?? false

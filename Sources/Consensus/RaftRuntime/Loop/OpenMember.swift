@@ -85,6 +85,11 @@ final class OpenMember: @unchecked Sendable {
     set { stepper.node.archiveHold = newValue }
   }
 
+  /// See `Node.unindexedSegment`.
+  func record(_ batches: [BatchLocation], of segment: UID) {
+    stepper.node.record(batches, of: segment)
+  }
+
   /// See `Node.heldBatchBytesMin`.
   func holdWriter(fromBatchBytes bytes: Int) { stepper.node.heldBatchBytesMin = bytes }
 
