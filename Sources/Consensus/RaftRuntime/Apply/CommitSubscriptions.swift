@@ -85,6 +85,8 @@ final class CommitSubscriptions: @unchecked Sendable {
 
   private func awaitCommit(_ request: Request) {
     guard !request.isOverdue(at: host.now) else { return request.reply.fail(.notReplicating) }
+    // A sleeping node does not call `resumeSubscribers`.
+    if awaitingCommit.count.isMultiple(of: 64) { awaitingCommit.removeAll { !$0.reply.isPending } }
     awaitingCommit.append(request)
   }
 
