@@ -37,6 +37,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   private let tracer: (any Tracer)?
   private let lifecycle = Mutex(Lifecycle())
   private let runtime = RuntimeReference()
+  private let executorSlot = ForwardingExecutor.Slot()
   /// Completed when the runtime exists, or when it is certain that it never will.
   private let preparation = Promise<Void, Never>()
   private let termination = Promise<Void, any Error>()
@@ -48,8 +49,6 @@ public class ClusterNode: Service, @unchecked Sendable {
     self.executor = executor
     applier = Applier(state)
     tracer = configuration.tracer is NoOpTracer ? nil : configuration.tracer
-    // Child tasks inherit an executor without retaining it, so it must live as long as the node.
-    taskExecutor = ForwardingExecutor { [runtime] in runtime.load()?.host.execute($0) ?? false }
   }
 
   /// The lowest `NodeOptions.stateBytesMax` of this node and the voters that it has contacted.
@@ -219,8 +218,11 @@ public class ClusterNode: Service, @unchecked Sendable {
   /// An executor that runs tasks on this node's event loop, which saves two thread switches per append.
   ///
   /// Pass it to `withTaskExecutorPreference`. The node does nothing else while such a task runs, so
-  /// the task must do little between suspensions, and must never block.
-  public final let taskExecutor: any TaskExecutor
+  /// the task must do little between suspensions, and must never block. Not every `await` suspends:
+  /// `enqueue`, for example, does not. A loop that waits for no commit must sleep or yield.
+  public final var taskExecutor: any TaskExecutor {
+    executorSlot.executor(for: runtime) { $0.load()?.host.execute($1) ?? false }
+  }
 
   /// The runtime, for callers that use callbacks instead of tasks. Call `prepare` first.
   package final var preparedRuntime: NodeHandle { runtime.load()! }
@@ -280,7 +282,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   /// Adds the outage or the failure of the node to an error that it may have caused.
   final func addingCause(to error: ReplicatedLogError) async -> ReplicatedLogError {
     // A request can fail without suspending, and its caller may retry at once on `taskExecutor`.
-    if runtime.load()?.host.isOnLoop == true { await Task.yield() }
+    await Task.yield()
     if error.code == .notLeader { return runtime.load()?.explain(error) ?? error }
     // Pending requests fail just before the node records its outcome. A status request runs after
     // that on the event loop, and fails only if the node has stopped.

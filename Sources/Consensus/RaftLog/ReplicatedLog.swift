@@ -124,7 +124,7 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   ///     for try await entry in log.follow(from: .after(lastProcessed)) { process(entry) }
   ///
   /// The sequence waits through elections, partitions and disk stalls, which `readiness()` reports.
-  /// It ends when the node stops or the task's service shuts down gracefully, and throws if the
+  /// It ends when you stop the node or the task's service shuts down gracefully, and throws if the
   /// node fails or the task is cancelled. On a node that was removed from the cluster, it throws
   /// `notLeader` after the node's last committed entry.
   public func follow(from start: ReadPosition = .earliest) -> CommittedEntries<Value> {

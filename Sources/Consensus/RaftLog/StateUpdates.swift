@@ -8,7 +8,7 @@ import ServiceLifecycle
 /// not every entry changes them.
 ///
 /// The sequence waits through elections, partitions and stalls, which `ClusterNode.readiness()`
-/// reports. It ends when the node stops or the task's service shuts down gracefully. It throws the
+/// reports. It ends when you stop the node or the task's service shuts down gracefully. It throws the
 /// errors of its closure, and `ReplicatedLogError` if the node fails or is removed from the
 /// cluster, or if the task is cancelled.
 ///

@@ -79,13 +79,15 @@ public final class SegmentedLog: Sendable {
   ///
   /// Pass it to `withTaskExecutorPreference`. The log writes nothing while such a task runs, so the
   /// task must do little between suspensions, and must never block, as `appendBlocking` does.
-  public let taskExecutor: any TaskExecutor
+  public var taskExecutor: any TaskExecutor {
+    executorSlot.executor(for: driver) { $0.runOnWriter($1) }
+  }
+  private let executorSlot = ForwardingExecutor.Slot()
 
   private init(driver: LogDriver, snapshots: StandaloneSnapshots, findings: [Finding]) {
     self.snapshots = snapshots
     self.driver = driver
     self.findings = findings
-    taskExecutor = ForwardingExecutor { driver.runOnWriter($0) }
     reader = SegmentedLogReader(driver)
   }
 

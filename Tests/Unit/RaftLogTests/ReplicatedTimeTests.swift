@@ -201,6 +201,11 @@ import Testing
     var wins = 0
     for _ in 1...10 {
       cluster.advance(by: .seconds(10))
+      // The restart of a follower would cause no election.
+      if try cluster.leader() == 2 {
+        try await cluster.run { try await cluster[2].transferLeadership(to: 1) }
+      }
+      cluster.advance(by: .seconds(1))
       cluster.kill(1)
       try cluster.restart(1)
       setClocks(of: [slow], aheadBy: -Self.month)

@@ -50,10 +50,13 @@ import Testing
     try await listener.close()
   }
 
-  @Test func nodeKeepsTheExecutorThatChildTasksInherit() {
-    let node = ReplicatedLog<Bytes>(configuration: .forTests(directory.path))
-    weak let executor = node.taskExecutor
-    #expect(executor != nil && executor === node.taskExecutor)
+  @Test func executorThatChildTasksInheritOutlivesItsNode() {
+    var node = Optional(ReplicatedLog<Bytes>(configuration: .forTests(directory.path)))
+    weak let executor = node?.taskExecutor
+    weak let released = node
+    #expect(executor === node?.taskExecutor)
+    node = nil
+    #expect(executor != nil && released == nil)
   }
 
   @Test func taskOnTheEventLoopOutlivesItsNode() async throws {

@@ -350,6 +350,8 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
         "invalid group name \(String(name.prefix(200)).debugDescription); use 1 to 128 ASCII letters, "
           + "digits, '.', '_' or '-', starting with a letter or a digit")
     }
+    // A caller on a node's `taskExecutor` may be retrying until that loop has started a replica.
+    await Task.yield()
     do {
       // A service group starts its services in any order.
       if preparation.currentResult == nil {

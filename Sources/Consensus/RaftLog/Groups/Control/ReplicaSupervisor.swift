@@ -277,7 +277,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
 
   private func stopNode() async {
     guard let node else { return }
-    if runtime.ending.currentResult == nil { node.interrupt() }
+    if (try? runtime.ending.currentResult?.get()) == nil { node.interrupt() }
     // The loop of a simulated host that was killed runs nothing more.
     if runtime.loop.execute({}) { node.stop() } else { node.preparedRuntime.abandon() }
     try? await node.releaseResources()
