@@ -72,13 +72,9 @@ struct LogCursor: Sendable {
       (page, nextIndex) = (read.entries[...], read.next)
     } catch {
       guard let firstOnDisk = error.firstIndex else { throw error }
-      var state = try await node.retentionState(nil, .local)
-      // While a snapshot is installed, the state is older than the log.
-      if state.isEmpty {
-        state = try await node.retentionState(nil, .local, through: firstOnDisk - 1)
-      }
+      let state = try await node.retentionState(nil, .local)
       let first = max(firstOnDisk, state.startIndex)
-      if index > state.lastTrimmedIndex, first == state.startIndex || state.isEmpty {
+      if index > state.lastTrimmedIndex, first == state.startIndex {
         // Only internal entries were deleted.
         nextIndex = first
         return

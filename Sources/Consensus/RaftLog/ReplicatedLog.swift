@@ -152,7 +152,7 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
     -> LogIndex?
   {
     let start = state.startIndex
-    if start > state.lastIndex { return start }
+    if state.isEmpty { return state.lastIndex + 1 }
     if case let known = knownStart.withLock({ $0 }), known.contains(start) {
       return known.upperBound
     }

@@ -140,19 +140,27 @@ private struct IndexedBlobs: StateMachine {
     try cluster.perform(Blobs.set(0))
   }
 
-  @Test func emptyLogReleasesItsInternalEntries() async throws {
-    let cluster = try TestCluster(nodes: 1) { ReplicatedLog<Bytes>(configuration: $0) }
-    let log = cluster[1]
+  @Test(arguments: [1, 3]) func internalEntriesDoNotFillAnEmptyLog(nodes: Int) async throws {
+    let cluster = try TestCluster(nodes: nodes) {
+      var configuration = $0
+      configuration.options.engine.paddingBytesMax = .max
+      return ReplicatedLog<Bytes>(configuration: configuration)
+    }
+    let last = try await cluster.run { try await cluster[1].append([1]) }
+    try await cluster.run { try await cluster[1].trim(before: last + 1) }
+    for node in cluster.nodes { cluster[diskOf: node].capacity = Self.capacity }
+    for bytes in 1...400 {
+      try await cluster.run { try await cluster[1].setRetention(bytes: bytes << 20) }
+      cluster.advance(by: .milliseconds(100))
+    }
+    try restartAll(cluster)
+    cluster.advance(by: .seconds(3))
     try await cluster.run {
-      let last = try await log.append([1])
-      try await log.trim(before: last + 1)
-      for bytes in 1...200 { try await log.setRetention(bytes: bytes << 20) }
-      try await log.takeSnapshot()
-      #expect(try await log.storage()?.segments.first?.firstIndex ?? 0 > 100)
-      async let followed = log.follow(from: .after(last)).first { _ in true }
-      try await log.setRetention()
+      let log = cluster[1]
+      #expect(try await log.status()?.compacted ?? 0 > 50)
+      #expect(try await log.bounds.firstIndex == last + 1)
       let next = try await log.append([2])
-      #expect(try await followed?.index == next)
+      #expect(try await log.follow(from: .after(last)).first { _ in true }?.index == next)
     }
   }
 

@@ -76,17 +76,13 @@ import Testing
 
   @Test func backlogIsAppliedWithoutPausingBetweenBatches() async throws {
     // A batch that is read from disk ends with its segment. Pauses would add up to over 500 ms.
-    _ = try await cluster.run { try await append(1...10) }
-    // Let a snapshot release the internal entries at the start.
-    cluster.advance(by: .seconds(30))
     let last = try await cluster.run { try await append(1...800).last! }
     let follower = try cluster.follower()
     cluster.advance(by: .seconds(1))
     try cluster.restart(follower)
     cluster.advance(by: .milliseconds(200))
     let status = try #require(try await cluster.run { try await cluster[follower].status() })
-    #expect(status.snapshot?.index ?? 0 <= last - 800)
-    #expect(status.applied >= last)
+    #expect(status.snapshot?.index ?? 0 == 0 && status.applied >= last)
   }
 
   @Test func oneOfConcurrentConditionalAppendsSucceeds() async throws {
@@ -185,7 +181,6 @@ import Testing
       let first = try await append(1...1)[0]
       try await cluster[1].trim(before: first)
       #expect(try await cluster[1].entries(from: .after(0)).values() == [1])
-      try await cluster[1].setRetention()
       let second = try await append(2...2)[0]
       try await compact()
       for id in cluster.nodes { try cluster.restart(id) }

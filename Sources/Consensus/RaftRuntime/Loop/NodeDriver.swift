@@ -214,9 +214,9 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     if let segment = member.node.unindexedSegment {
       io.run(on: .reader) { [header = segment.header(group: member.node.group)] in
         try? SegmentIndex.load(segment, header: header, from: $0.open(segment.fileName, .read))
-          .batches
-      } then: { [self] batches in
-        if let batches { stage.member?.record(batches, of: segment.uid) }
+      } then: { [self] index in
+        guard let index else { return }
+        stage.member?.record(index.failure == nil ? index.batches : [], of: segment.uid)
       }
     }
     let estimate = member.node.fileBytes

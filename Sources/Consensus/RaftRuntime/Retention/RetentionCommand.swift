@@ -13,6 +13,8 @@ package enum RetentionCommand: Hashable, Sendable {
   case policy(bytes: UInt64, age: UInt64)
   /// Records that the entries before an index have at least this age, whatever their times.
   case age(before: LogIndex, UInt64)
+  /// Releases the internal entries of an empty log. It has no effect on any other.
+  case release
 
   package init(decoding bytes: Bytes) throws(FormatError) {
     var reader = ByteReader(bytes.span)
@@ -20,6 +22,7 @@ package enum RetentionCommand: Hashable, Sendable {
     case (1, let index, let policy): self = .trim(before: index, policyIndex: policy)
     case (2, let bytes, let age): self = .policy(bytes: bytes, age: age)
     case (3, let index, let age): self = .age(before: index, age)
+    case (4, 0, 0): self = .release
     case (let type, _, _):
       throw FormatError(.unsupported, "unknown retention command \(type); upgrade this node")
     }
@@ -31,6 +34,7 @@ package enum RetentionCommand: Hashable, Sendable {
       case .trim(let index, let policy): (1, index, policy)
       case .policy(let bytes, let age): (2, bytes, age)
       case .age(let index, let age): (3, index, age)
+      case .release: (4, 0, 0)
       }
     var writer = ByteWriter(capacity: 17)
     writer.u8(type)

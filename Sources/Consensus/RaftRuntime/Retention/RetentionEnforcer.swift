@@ -55,7 +55,7 @@ final class RetentionEnforcer: @unchecked Sendable {
   }
 
   private func scheduleCheck() {
-    guard state.hasLimit, !isScheduled else { return }
+    guard state.hasLimit || state.isEmpty, !isScheduled else { return }
     isScheduled = true
     context.repeatTask(after: Self.interval, deadline: { [self] in nextExpiry }) { [self] in
       isScheduled = false
@@ -66,6 +66,15 @@ final class RetentionEnforcer: @unchecked Sendable {
   }
 
   private func check(_ member: OpenMember) {
+    if state.isEmpty {
+      // Internal entries can fill a log that has nothing to trim. Backups need them until then.
+      let status = member.node.status
+      guard status.applied >= state.startIndex,
+        member.node.isDiskFull || status.peers.contains(where: \.lacksSpace)
+      else { return }
+      awaitedIndex = .max
+      return propose(.release, in: member.node.term)
+    }
     let segments = member.node.storage.segments.map {
       ($0.firstIndex..<max($0.firstIndex, $0.lastIndex + 1), $0.entryBytes)
     }

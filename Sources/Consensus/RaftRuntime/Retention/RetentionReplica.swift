@@ -33,8 +33,7 @@ package final class RetentionReplica: ReplicaState, @unchecked Sendable {
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: ()) }
 
   package func summary(at index: LogIndex) -> AppliedState {
-    AppliedState(
-      index: index, firstRetained: state.isEmpty ? index + 1 : state.startIndex, retention: state)
+    AppliedState(index: index, firstRetained: state.startIndex, retention: state)
   }
 
   package func capture() -> StateCapture {

@@ -3,7 +3,7 @@ package import LogFormat
 
 /// The replicated state of a plain log: its retained range and its retention policy.
 ///
-/// Invariant: `startIndex` never decreases and is at most `lastIndex + 1`.
+/// Invariant: `startIndex` never decreases. Only a `release` moves it past `lastIndex + 1`.
 package struct RetentionState: Hashable, Sendable {
   private static let gapsMax = 1024
   /// The size with which a segment counts a retention command.
@@ -26,7 +26,6 @@ package struct RetentionState: Hashable, Sendable {
 
   package init() {}
 
-  /// An empty log retains none of its internal entries, because no trim could release them.
   package var isEmpty: Bool { startIndex > lastIndex }
   var hasLimit: Bool { bytes > 0 || age > 0 }
 
@@ -37,9 +36,7 @@ package struct RetentionState: Hashable, Sendable {
 
   /// Records application entries that follow all earlier ones.
   package mutating func append(_ indices: ClosedRange<LogIndex>) {
-    if isEmpty {
-      startIndex = indices.lowerBound
-    } else if indices.lowerBound > lastIndex + 1, gaps.count < Self.gapsMax {
+    if indices.lowerBound > lastIndex + 1, gaps.count < Self.gapsMax {
       gaps.append(lastIndex + 1..<indices.lowerBound)
     }
     lastIndex = indices.upperBound
@@ -59,6 +56,7 @@ package struct RetentionState: Hashable, Sendable {
       lastTrimmedIndex = (gaps.first { $0.contains(start - 1) }?.lowerBound ?? start) - 1
       gaps.removeAll { $0.upperBound <= start }
     case .policy(let bytes, let age): (self.bytes, self.age, policyIndex) = (bytes, age, entryIndex)
+    case .release: if isEmpty { startIndex = entryIndex + 1 }
     case .age(let index, let age): (agedIndex, agedMilliseconds) = (min(index, lastIndex + 1), age)
     }
   }
@@ -116,7 +114,7 @@ package struct RetentionState: Hashable, Sendable {
     if reader.remaining > 0 {
       (agedIndex, agedMilliseconds) = (try reader.counter(), try reader.u64())
     }
-    guard (1...lastIndex + 1).contains(startIndex), reader.remaining == 0 else {
+    guard startIndex > 0, reader.remaining == 0 else {
       throw FormatError(.inconsistent, "invalid retained range \(startIndex)-\(lastIndex)")
     }
   }
