@@ -221,7 +221,7 @@ def test_retention_deletes_only_what_the_newest_base_does_not_need(source):
 def test_damaged_object_names_the_nearest_point_and_leaves_no_log(source, status):
     file = entry_objects()[1]
     if status == Exit.CORRUPT:
-        file.write_bytes(file.read_bytes().replace(b"line 5", b"line X"))
+        file.write_bytes(file.read_bytes().replace(b"line", b"lime", 1))
     else:
         file.unlink()
     assert "restore points: 0-3\n" in walinspect("verify", "archive", status=status).stdout
