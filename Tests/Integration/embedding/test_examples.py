@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import time
 
 import pytest
 
@@ -93,7 +94,8 @@ def test_feed_consumer_reports_entries_that_were_trimmed_before_it_read_them(exa
     node = EmbeddedNode(examples / "Feed").start("--retain-seconds", 1)
     node.send("old")
     consumed(node, 1)
-    # The log has a no-op entry, the policy and the line. A trim follows.
+    # The log has a no-op entry, the policy and the line. An early trim may remove only the first.
+    time.sleep(3)
     wait_until(lambda: node.status().last >= 4, "the entry has expired")
     node.stop()
 
