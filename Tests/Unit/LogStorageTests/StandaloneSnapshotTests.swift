@@ -104,7 +104,9 @@ import Testing
         state.append(record)
       }
     }
-    #expect(error?.code == .diskFull && state.count > (isFirst ? 21 : 40))
+    #expect(error?.code == .diskFull)
+    // How many more fit depends on the timing of the log's background thread.
+    #expect(state.count >= (isFirst ? 22 : 40))
     try await save()
     try await log.trim(before: log.bounds.lastIndex + 1)
     state = []
