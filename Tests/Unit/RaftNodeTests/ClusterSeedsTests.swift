@@ -22,6 +22,11 @@ import Testing
     #expect(ClusterExplorer(seed: 62_007_980, steps: 5000).run().violation == nil)
   }
 
+  @Test(.enabled(if: isReleaseBuild, "needs -c release"))
+  func clusterConvergesIfAMessageOfACrashedLeaderChangesTheQuorum() {
+    #expect(ClusterExplorer(seed: 589_922_810, steps: 5000).run().violation == nil)
+  }
+
   @Test func sameSeedOrReplayProducesSameHistory() {
     for seed in 1...10 as ClosedRange<UInt64> {
       let explorer = ClusterExplorer(seed: seed, steps: 500)

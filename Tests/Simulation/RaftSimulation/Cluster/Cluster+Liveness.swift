@@ -14,17 +14,7 @@ extension Cluster {
   /// counted in the report but does not fail.
   func converge() {
     faultsEnabled = false
-    network.heal()
-    for member in members {
-      member.pausedUntil = 0
-      member.slowUntil = 0
-      // Restart a node that has halted. Also restart a node that has hit an injected I/O error,
-      // because the node may halt later, when it handles the error.
-      let needsRestart = member.disk.failureCount > 0 || (member.isHalted && !member.isClosing)
-      clearDiskFaults(of: member)
-      if needsRestart { kill(member) }
-      if !member.isUp { start(member, after: 1000) }
-    }
+    removeFaults()
     if plan.hasFaultyMinority {
       advance(to: time + 1_000_000, stepsMax: .max)
       members.forEach(clearDamageIfRecovered)
@@ -34,6 +24,7 @@ extension Cluster {
       advance(to: time + 2_000_000_000, stepsMax: .max)
       guard oracle.violation == nil else { return }
       if round >= 10, isBlockedByDataLoss { break }
+      if needsFaultyMember { removeFaults() }
       injectFaultsIntoFlakyMembers()
       guard let leader else { continue }
       // An explicit joint configuration ends only on request.
@@ -59,6 +50,28 @@ extension Cluster {
     }
     oracle.recordViolation(
       "cluster did not converge within the 3-minute liveness phase: \(summary)")
+  }
+
+  private func removeFaults() {
+    network.heal()
+    for member in members {
+      member.permanentFault = nil
+      member.pausedUntil = 0
+      member.slowUntil = 0
+      // Restart a node that has halted. Also restart a node that has hit an injected I/O error,
+      // because the node may halt later, when it handles the error.
+      let needsRestart = member.disk.failureCount > 0 || (member.isHalted && !member.isClosing)
+      clearDiskFaults(of: member)
+      if needsRestart { kill(member) }
+      if !member.isUp { start(member, after: 1000) }
+    }
+  }
+
+  /// Whether the faulty members are no longer a minority. A configuration that only a message in
+  /// flight held when they were chosen can cause that.
+  private var needsFaultyMember: Bool {
+    latestConfiguration?.configuration.quorum.voteResult { member($0).permanentFault == nil }
+      == .lost
   }
 
   /// Gives permanent faults to as many voters as possible while keeping a healthy quorum.
