@@ -8,6 +8,7 @@ import re
 import shutil
 import signal
 import socket
+import struct
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -98,6 +99,39 @@ def test_paced_cleaner_adds_no_markers(cluster):
     node.stop()
     frames = re.findall(r"frame \d+: (\w+)", walinspect("dump", node.log).stdout)
     assert frames.count("batch") > 0.9 * len(frames)
+
+
+@pytest.mark.parametrize("records, page_count", [(10, 1), (40, 2)])
+def test_batches_that_just_fill_their_pages_do_not_grow(cluster, records, page_count):
+    """The cleaner's headers must not add a page to each highly compressed batch."""
+    node = cluster.start("--log-max", 32 * MIB, size=1)[1]
+
+    def append(noise_bytes):
+        with node.connection() as connection:
+            values = [os.urandom(noise_bytes)] + [bytes(25_000)] * records
+            commands = [("MULTI",), *(("XADD", "s", "*", "f", v) for v in values), ("EXEC",)]
+            connection.send_packed_command(connection.pack_commands(commands))
+            assert len([connection.read_response() for _ in commands][-1]) == len(values)
+
+    def frames():
+        """Returns the number of transactions and the unpadded size of each large frame."""
+        files = b"".join(path.read_bytes() for path in sorted(node.log.path.glob("*.wal")))
+        for start in range(0, len(files), 4096):
+            magic, kind, size, raw_bytes = struct.unpack_from("<4s4xB3xI92xI", files, start)
+            if (magic, kind) == (b"RLF1", 1) and raw_bytes > 25_000 * records:
+                yield raw_bytes // (25_000 * records), 64 + size
+
+    noise_bytes = 2000
+    for _ in range(3):
+        append(noise_bytes)
+        noise_bytes += page_count * 4096 - 8 - list(frames())[-1][1]
+    for _ in range(100):
+        append(noise_bytes)
+    while node.metric("raftlog_relocated_records_total") < 103 * (records + 1):
+        delete_nothing(node, MIB // 2)
+    node.stop()
+    batches, sizes = zip(*frames())
+    assert sum(-(-size // 4096) for size in sizes) <= 1.05 * page_count * sum(batches)
 
 
 def test_restore_fails_without_room_for_the_next_snapshot(network):

@@ -82,11 +82,10 @@ package struct Relocation: Sendable {
   /// - Parameter payload: Returns the payload of one of the batch's entries.
   package func content(storedBytes: Int, payload: (LogIndex) -> Bytes) -> Content {
     let packed = packed(payload)
-    let result = Content(bytes: packed, recordCount: count, storedBytes: packed.count)
-    guard packed.count > storedBytes, case let packedSize = LZ4.size(of: packed),
-      packedSize > storedBytes, case let copy = copied(payload),
+    let packedSize = packed.count > storedBytes ? LZ4.size(of: packed) : packed.count
+    guard packedSize > storedBytes, case let copy = copied(payload),
       case let copySize = LZ4.size(of: copy), copySize < packedSize
-    else { return result }
+    else { return Content(bytes: packed, recordCount: count, storedBytes: packedSize) }
     return Content(
       bytes: copy, recordCount: count, storedBytes: copySize,
       garbageBytes: max(copy.count - packed.count, 0))
@@ -268,13 +267,13 @@ package struct CommittedRelocation: Sendable {
 }
 
 extension Keyspace {
-  /// Selects the records of the oldest extents, up to about `bytesMax` bytes but at least one
-  /// extent. This visits every chunk of every stream.
-  package func planRelocation(bytesMax: Int) -> Relocation? {
-    var bytes = 0
+  /// Selects the records of the oldest extents, up to about `bytesMax` bytes but at least
+  /// `extentsMin` extents. This visits every chunk of every stream.
+  package func planRelocation(bytesMax: Int, extentsMin: Int = 1) -> Relocation? {
+    var (bytes, count) = (0, 0)
     let next = logUsage.extents.first { extent in
-      defer { bytes += extent.liveBytes }
-      return bytes > 0 && bytes + extent.liveBytes > bytesMax
+      defer { (bytes, count) = (bytes + extent.liveBytes, count + extent.liveBytes.signum()) }
+      return count >= extentsMin && bytes + extent.liveBytes > bytesMax
     }
     let end = next?.firstIndex ?? .max
     var (keys, items) = ([[UInt8]](), [Relocation.Item]())

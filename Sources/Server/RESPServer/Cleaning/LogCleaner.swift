@@ -20,29 +20,49 @@ final class LogCleaner: @unchecked Sendable {
     private(set) var rest: Relocation
     private(set) var contents: [Relocation.Content] = []
     private(set) var count = 0
-    /// The number of records that fit if they are packed. Only the first batch can exceed it.
+    /// The number of records that fit if they are packed.
     let countMax: Int
-    /// The same for the size of the entry, which includes the garbage in copies.
-    private var bytesLeft: Int
+    /// The number of batches to take even if they exceed `countMax`, or `bytesMax` uncompressed.
+    var batchesMin = 1
+    private let bytesMax: Int
+    /// The size of the entry, which includes the garbage in copies, and an upper bound when stored.
+    private(set) var (bytes, storedBytes) = (0, 0)
+    /// The size of the frames of the batches.
+    private var sourceBytes = 0
 
     init(_ plan: Relocation, bytesMax: Int) {
-      (rest, countMax, bytesLeft) = (plan, plan.count(fitting: bytesMax), bytesMax)
+      (rest, countMax, self.bytesMax) = (plan, plan.count(fitting: bytesMax), bytesMax)
     }
 
-    mutating func add(_ page: PageCache.Page) {
+    /// Whether the entry's headers start another page, which can double a compressed batch. A second
+    /// batch makes up for them, because it sheds its own.
+    var needsSecondBatch: Bool {
+      contents.count == 1 && storedBytes < bytesMax / 2
+        && Layout.frameHeader + Layout.bodyHeader + Layout.tableRow
+          + LZ4.size(of: Relocation.payload(of: contents)) > sourceBytes
+    }
+
+    /// Adds the batches of a page, and returns `false` if one did not fit.
+    mutating func add(_ page: PageCache.Page) -> Bool {
       for batch in page.batches {
         let added = rest.count {
           page.indices.contains($0.index) && $0.index <= batch.last && page.body(at: $0) != nil
         }
         guard added > 0 else { continue }
-        guard count == 0 || count + added <= countMax && bytesLeft > 0 else { return }
+        let isRequired = contents.count < batchesMin
+        guard isRequired || count + added <= countMax && bytes < bytesMax else { return false }
         let parts = rest.split(after: added)
-        let content = parts.step.content(storedBytes: batch.storedBytes, payload: page.payload)
-        bytesLeft -= content.bytes.count
-        guard count == 0 || bytesLeft >= 0 else { return }
+        // Each of two batches leaves room for half of the entry's headers.
+        let content = parts.step.content(
+          storedBytes: batch.storedBytes - Layout.frameHeader, payload: page.payload)
+        let (size, stored) = (bytes + content.bytes.count, storedBytes + content.storedBytes)
+        guard count == 0 || stored <= bytesMax && size <= bytesMax * (isRequired ? 32 : 1)
+        else { return false }
         contents.append(content)
-        (rest, count) = (parts.rest, count + added)
+        (rest, count, bytes, storedBytes) = (parts.rest, count + added, size, stored)
+        sourceBytes += Layout.roundUpToPage(Layout.frameHeader + batch.storedBytes)
       }
+      return true
     }
   }
 
@@ -104,7 +124,7 @@ final class LogCleaner: @unchecked Sendable {
       }
       // This lane is mostly idle on a leader, and neither clients nor followers wait for it.
       host.execute(on: .snapshots) { [self] in
-        var plan = keyspace.planRelocation(bytesMax: bytes)
+        var plan = keyspace.planRelocation(bytesMax: bytes, extentsMin: goal.isNeeded ? 2 : 1)
         // Records that were just packed cannot be packed any better.
         if !goal.isNeeded, let ownEntries, keyspace.appliedIndex == ownEntries.upperBound,
           let oldest = plan?.records.first, ownEntries.contains(oldest.location.index)
@@ -119,15 +139,24 @@ final class LogCleaner: @unchecked Sendable {
   }
 
   /// Loads and proposes the first records, and continues with the others.
-  private func load(_ plan: Relocation, in term: Term, isFirst: Bool = true) {
-    var step = Step(plan, bytesMax: stepBytes)
+  private func load(
+    _ plan: Relocation, in term: Term, isFirst: Bool = true, continuing partial: Step? = nil
+  ) {
+    var step = partial ?? Step(plan, bytesMax: stepBytes)
     // A plan can end inside a batch, so its last step is left to the next plan.
     guard isFirst || step.countMax < plan.count,
       node?.runtime.cleaningGoal(slackBytes: policy.slackBytes) != nil
     else { return check() }
-    let (start, records) = (host.now, plan.split(after: step.countMax).step.records)
-    loader.load(records.map(\.location), visit: { step.add($0) }) { [self] result in
+    let records = step.rest.split(after: partial == nil ? step.countMax : 1).step.records
+    let start = host.now
+    var hasRoom = true
+    loader.load(records.map(\.location), visit: { hasRoom = hasRoom && step.add($0) }) {
+      [self] result in
       switch result {
+      case .success where !isFirst && step.rest.count == 0: check()
+      case .success where partial == nil && step.rest.count > 0 && step.needsSecondBatch:
+        step.batchesMin = 2
+        load(plan, in: term, isFirst: isFirst, continuing: step)
       case .success: propose(step, of: plan, in: term, startedAt: start)
       case .failure(let error):
         // A trimmed record is not selected again, so one that is still compacted has been lost.
@@ -143,7 +172,7 @@ final class LogCleaner: @unchecked Sendable {
     let payload = Relocation.payload(of: step.contents)
     let (count, rest, bytes) = (step.count, step.rest, payload.count)
     var options = ProposalOptions(fence: term, spaceUse: .cleaning)
-    options.stateBytes = step.contents.reduce(0) { $0 + $1.storedBytes }
+    options.stateBytes = step.storedBytes
     node?.perform(payload: payload, options: options) { [self] result in
       host.execute { [self] in
         switch result {
