@@ -37,6 +37,7 @@ package struct SimulatedInode: Sendable {
 
   /// Appends zeros by copying chunks, because debug builds append repeated elements byte by byte.
   package static func extend(_ bytes: inout [UInt8], to size: Int) {
+    if size > 2 * bytes.capacity { bytes.reserveCapacity(size) }
     while bytes.count < size {
       bytes.append(contentsOf: zeros[..<min(size - bytes.count, zeros.count)])
     }

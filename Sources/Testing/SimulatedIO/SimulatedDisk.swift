@@ -50,6 +50,12 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package private(set) var failedSyncs = 0
   package private(set) var shortWrites = 0
   private var isLockHeld = false
+  /// The inodes that have lost their name, and still have their content.
+  private var unlinked: [Int] = []
+  /// An object for each inode, to which its open files refer.
+  private var references: [Int: Reference] = [:]
+
+  fileprivate final class Reference {}
 
   package init(_ state: DiskState) { self.state = state }
 
@@ -148,7 +154,7 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
       throw StorageError(.rename, path: "\(path)/\(from)", errno: .noSuchFileOrDirectory)
     }
     state.entries[from] = nil
-    state.entries[to] = inode
+    if let replaced = state.entries.updateValue(inode, forKey: to) { unlinked.append(replaced) }
     dropFaults(of: to)
     moveFaults(from, to: to)
     // Record a single change, so that a crash leaves exactly one of the two names.
@@ -156,11 +162,12 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   }
 
   package func remove(_ name: String) throws(StorageError) {
-    guard state.entries[name] != nil else {
+    guard let inode = state.entries[name] else {
       throw StorageError(.remove, path: "\(path)/\(name)", errno: .noSuchFileOrDirectory)
     }
     try beginMutation(.remove, name)
     state.unlink(name)
+    unlinked.append(inode)
     dropFaults(of: name)
   }
 
@@ -169,6 +176,27 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package func sync(_ subdirectory: String?) throws(StorageError) {
     try beginMutation(.syncDirectory, subdirectory ?? ".")
     state.syncEntries(prefix: subdirectory.map { "\($0)/" } ?? "")
+    if state.pendingEntries.isEmpty { freeUnlinkedInodes() }
+  }
+
+  /// Frees the memory of the files that are closed, and that no crash can bring back.
+  private func freeUnlinkedInodes() {
+    guard !unlinked.isEmpty else { return }
+    let linked = Set(state.entries.values).union(state.durableEntries.values)
+    for inode in exchange(&unlinked, with: [])
+    where inode < state.inodes.count && !linked.contains(inode) {
+      if isKnownUniquelyReferenced(&references[inode, default: Reference()]) {
+        (state.inodes[inode], references[inode]) = (SimulatedInode(), nil)
+      } else {
+        unlinked.append(inode)
+      }
+    }
+  }
+
+  fileprivate func reference(to inode: Int) -> Reference {
+    let reference = references[inode] ?? Reference()
+    references[inode] = reference
+    return reference
   }
 
   package func lock() throws(StorageError) -> any DirectoryLock {
@@ -303,11 +331,13 @@ private final class SimulatedFile: StorageFile, @unchecked Sendable {
   private let disk: SimulatedDisk
   private let inode: Int
   private let name: String
+  private let reference: SimulatedDisk.Reference
 
   init(_ disk: SimulatedDisk, _ inode: Int, _ name: String) {
     self.disk = disk
     self.inode = inode
     self.name = name
+    reference = disk.reference(to: inode)
   }
 
   func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
