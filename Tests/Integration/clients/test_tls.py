@@ -52,6 +52,15 @@ def test_redis_cli_writes_and_reads_over_tls(cluster):
     cluster.stop()
 
 
+@pytest.mark.parametrize("key", ["ed25519", "ec -pkeyopt ec_paramgen_curve:P-521", "rsa:2048"])
+def test_peers_and_tools_accept_other_key_types(cluster, key):
+    Authority("node-ca").issue("node", key=key)
+    cluster.start()
+    command = "status", "--at", client_addresses(cluster), "--tls-ca", "node-ca.pem"
+    cluster.retry_on_election(lambda: raftlog(*command))
+    cluster.stop()
+
+
 def test_plaintext_client_is_disconnected(cluster):
     with resp.Connection(cluster.start(size=1)[1].client_port) as client:
         client.send(resp.encode(b"PING"))

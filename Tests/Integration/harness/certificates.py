@@ -8,6 +8,7 @@ from .cluster import HOST
 from .process import run
 
 DAY = 86400
+P256 = "ec -pkeyopt ec_paramgen_curve:P-256"
 
 CONFIGURATION = """
 [ca]
@@ -30,7 +31,7 @@ class Identity(NamedTuple):
     expiry: int
 
 
-def _sign(name, issuer, extensions, start, end):
+def _sign(name, issuer, extensions, start, end, key=P256):
     """Creates or replaces NAME.pem and NAME.key. The times are in seconds from now."""
     now = int(time.time())
     first, last = (time.strftime("%y%m%d%H%M%SZ", time.gmtime(now + t)) for t in (start, end))
@@ -46,8 +47,7 @@ def _sign(name, issuer, extensions, start, end):
         else f"-cert {issuer}.pem -keyfile {issuer}.key"
     )
     for command in (
-        f"req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name}"
-        " -keyout new.key -out request.csr",
+        f"req -newkey {key} -nodes -subj /CN={name} -keyout new.key -out request.csr",
         "ca -batch -notext -config ca.cnf -in request.csr -out new.pem -extfile extensions"
         f" {signer} -startdate {first} -enddate {last}",
     ):
@@ -66,9 +66,9 @@ class Authority:
             name, (parent or self).name, extensions, start, end
         )
 
-    def issue(self, name, address=HOST, start=-DAY, end=90 * DAY):
+    def issue(self, name, address=HOST, start=-DAY, end=90 * DAY, key=P256):
         """Creates or replaces NAME.pem and NAME.key, for a host with this IP address."""
-        return _sign(name, self.name, f"subjectAltName=IP:{address}", start, end)
+        return _sign(name, self.name, f"subjectAltName=IP:{address}", start, end, key)
 
 
 def concatenate(target, *sources):

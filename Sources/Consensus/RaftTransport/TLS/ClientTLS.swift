@@ -7,6 +7,13 @@ package import NIOCore
 /// A TLS context for outbound connections, which verifies the server's certificate and host name.
 package struct ClientTLS: Sendable {
   #if HAS_TLS
+    /// BoringSSL's defaults, without SHA-1 and with Ed25519 and P-521.
+    static let signatureAlgorithms: [SignatureAlgorithm] = [
+      .ed25519, .ecdsaSecp256R1Sha256, .ecdsaSecp384R1Sha384, .ecdsaSecp521R1Sha512,
+      .rsaPssRsaeSha256, .rsaPssRsaeSha384, .rsaPssRsaeSha512,
+      .rsaPkcs1Sha256, .rsaPkcs1Sha384, .rsaPkcs1Sha512,
+    ]
+
     private let context: NIOSSLContext
 
     init(context: NIOSSLContext) { self.context = context }
@@ -26,6 +33,7 @@ package struct ClientTLS: Sendable {
         throw TLSFailure("the CA certificate \(authority) \(problems[0])")
       }
       var configuration = TLSConfiguration.makeClientConfiguration()
+      configuration.verifySignatureAlgorithms = Self.signatureAlgorithms
       configuration.trustRoots = .certificates(roots)
       if let identity {
         let chain = try PEMFile(identity.certificate).certificates()

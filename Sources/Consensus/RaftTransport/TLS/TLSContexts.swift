@@ -56,6 +56,7 @@ struct TLSContexts: Sendable {
       var peers = TLSConfiguration.makeServerConfigurationWithMTLS(
         certificateChain: sources, privateKey: .privateKey(key), trustRoots: .certificates(roots))
       peers.minimumTLSVersion = .tlsv13
+      peers.verifySignatureAlgorithms = ClientTLS.signatureAlgorithms
       var clients = TLSConfiguration.makeServerConfiguration(
         certificateChain: sources, privateKey: .privateKey(key))
       if let file = files.clientAuthority {
@@ -72,6 +73,7 @@ struct TLSContexts: Sendable {
       clients.shutdownTimeout = .milliseconds(100)
       var outbound = TLSConfiguration.makeClientConfiguration()
       outbound.minimumTLSVersion = .tlsv13
+      outbound.verifySignatureAlgorithms = ClientTLS.signatureAlgorithms
       outbound.trustRoots = .certificates(roots)
       outbound.certificateChain = sources
       outbound.privateKey = .privateKey(key)
