@@ -1,6 +1,7 @@
 """Opens the data directories and archives that each release wrote. See golden/README.md."""
 
 import base64
+import hashlib
 import json
 import re
 import shutil
@@ -11,10 +12,16 @@ import pytest
 import redis
 
 from harness.log import Log
-from harness.process import Exit, raftlog, run, walinspect
+from harness.process import REPOSITORY, Exit, raftlog, run, walinspect
 
 GOLDEN = Path(__file__).parent / "golden"
 RELEASES = ["0.1.0"]
+DIGESTS = {
+    "Integration/compatibility/golden/0.1.0": "0240e5152676e6b4",
+    "Integration/compatibility/golden/format-1": "b8bc976bb60f5cf2",
+    "Unit/LogStorageTests/Golden/version-2": "7b6df0458a30425b",
+    "Unit/RaftLogTests/Golden/version-2": "9a6f5987cb08dcae",
+}
 
 
 class Release:
@@ -89,6 +96,17 @@ def check_node(node, parts, has_sessions):
     assert node.call("GET", "added") == "value"
     assert len(node.call("KEYS", "*")) == 1 + sum(part["keys"] for part in parts)
     node.stop()
+
+
+def test_golden_files_are_unchanged():
+    tests, digests = REPOSITORY / "Tests", {}
+    for directory in filter(Path.is_dir, tests.glob("*/*/[Gg]olden/*")):
+        digest = hashlib.sha256()
+        for path in sorted(filter(Path.is_file, directory.rglob("*"))):
+            digest.update(path.relative_to(directory).as_posix().encode())
+            digest.update(hashlib.sha256(path.read_bytes()).digest())
+        digests[directory.relative_to(tests).as_posix()] = digest.hexdigest()[:16]
+    assert digests == DIGESTS
 
 
 def test_every_release_is_tested():
