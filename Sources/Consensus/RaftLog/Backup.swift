@@ -254,8 +254,8 @@ package final class BackupJob {
       }
       for range in plan.entries {
         damage =
-          try source.read(range) { entries in
-            try writer.append(entries)
+          try source.read(range) { entries, storedBytes in
+            try writer.append(entries, storedBytes: storedBytes)
             advance(Double(entries.count) * source.averageEntryBytes)
           } ?? damage
       }

@@ -158,14 +158,17 @@ struct BackupSource {
   }
 
   /// Passes the readable entries in `range` to `visit`, and returns the first damage.
-  func read(_ range: Range<LogIndex>, _ visit: ([Entry]) throws -> Void) throws -> LogError? {
+  func read(_ range: Range<LogIndex>, _ visit: ([Entry], _ storedBytes: Int) throws -> Void) throws
+    -> LogError?
+  {
     var damage: LogError?
     try view.read(from: range.lowerBound, to: range.upperBound - 1) {
       damage = damage ?? $0
-    } into: { entries in
+    } into: { entries, storedBytes in
       // By Log Matching, the entries before a current one are current.
       try visit(
-        entries.last.map(isCurrent) == true ? entries : Array(entries.prefix(while: isCurrent)))
+        entries.last.map(isCurrent) == true ? entries : Array(entries.prefix(while: isCurrent)),
+        storedBytes)
       return true
     }
     return damage

@@ -144,15 +144,15 @@ public struct Restore: Sendable {
       var encoder = log.encoder
       let writing = PipelineStage<Batch>(usesThread: usesThreads) { try log.append($0) }
       defer { writing.wait() }
-      let encoding = PipelineStage<[Entry]>(usesThread: usesThreads) {
+      let encoding = PipelineStage<BatchMerger.Source>(usesThread: usesThreads) {
         for batch in encoder.add($0) { try writing.send(batch, bytes: batch.bytes.count) }
       }
       defer { encoding.wait() }
-      try archive.read(ClosedRange(range), in: catalog) { entries in
+      var cursor = Archive.Cursor(ClosedRange(range), in: catalog)
+      while let (entries, storedBytes) = try archive.nextBatch(&cursor) {
         let bytes = entries.reduce(0) { $0 + $1.payload.count + MemoryLayout<Entry>.stride }
-        try encoding.send(entries, bytes: bytes)
+        try encoding.send((entries, storedBytes), bytes: bytes)
         progress(logShare * Double(entries[0].index - range.lowerBound) / Double(range.count))
-        return true
       }
       try encoding.finish()
       try writing.finish()

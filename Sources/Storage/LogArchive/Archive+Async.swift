@@ -90,7 +90,7 @@ extension Archive {
       if buffer.isEmpty {
         (buffer, cursor) = try await archive.offload { [cursor] archive in
           var cursor = cursor
-          let entries = try archive.nextBatch(&cursor) ?? []
+          let entries = try archive.nextBatch(&cursor)?.entries ?? []
           return (entries[...], cursor)
         }
       }

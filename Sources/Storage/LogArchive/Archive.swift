@@ -159,19 +159,19 @@ public struct Archive: Sendable {
   // MARK: Reading
 
   /// A position in a range of entries, with the unread batches of the current object.
-  struct Cursor {
+  package struct Cursor: Sendable {
     let catalog: ArchiveCatalog
     let last: LogIndex
     var next: LogIndex
     var loaded: (object: ArchiveObject, batches: ArraySlice<Batch>)?
 
-    init(_ range: ClosedRange<LogIndex>, in catalog: ArchiveCatalog) {
+    package init(_ range: ClosedRange<LogIndex>, in catalog: ArchiveCatalog) {
       (self.catalog, next, last) = (catalog, range.lowerBound, range.upperBound)
     }
   }
 
   /// Returns the verified entries of the next batch, or `nil` at the end of the range.
-  func nextBatch(_ cursor: inout Cursor) throws(ArchiveError) -> [Entry]? {
+  package func nextBatch(_ cursor: inout Cursor) throws(ArchiveError) -> BatchMerger.Source? {
     guard cursor.next <= cursor.last else { return nil }
     if cursor.loaded.map({ cursor.catalog.indices(of: $0.object).contains(cursor.next) }) != true {
       cursor.loaded = nil
@@ -182,7 +182,7 @@ public struct Archive: Sendable {
     let end = cursor.catalog.indices(of: object).upperBound - 1
     let range = cursor.next...min(cursor.last, batch.header.lastIndex, end)
     cursor.next = range.upperBound + 1
-    return try decoding(object) { try batch.entries(in: range) }
+    return try decoding(object) { (try batch.entries(in: range), batch.header.bodyBytes) }
   }
 
   /// Passes the entries in `range` to `visit`, one batch at a time, until it returns `false`.
@@ -190,7 +190,7 @@ public struct Archive: Sendable {
     _ range: ClosedRange<LogIndex>, in catalog: ArchiveCatalog, _ visit: ([Entry]) throws -> Bool
   ) throws {
     var cursor = Cursor(range, in: catalog)
-    while let entries = try nextBatch(&cursor), try visit(entries) {}
+    while let entries = try nextBatch(&cursor)?.entries, try visit(entries) {}
   }
 
   /// Reads every object of a history with the code that restores it, and excludes the damaged ones

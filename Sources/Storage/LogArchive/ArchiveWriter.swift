@@ -38,7 +38,7 @@ package struct ArchiveWriter {
   private var lastIndex: LogIndex = 0
   private var unsentLinks: [ArchiveObject] = []
   /// The entries for the next object.
-  private var pending: (batches: [[Entry]], bytes: Int) = ([], 0)
+  private var pending: (batches: [BatchMerger.Source], bytes: Int) = ([], 0)
   /// What this writer has stored or read back.
   private var intact = (entries: RangeSet<LogIndex>(), bases: Set<ArchiveObject>())
   private var corruptions: [ArchiveError] = []
@@ -144,7 +144,7 @@ package struct ArchiveWriter {
     guard index < epochs[0].firstIndex, let local = entry(index) else { return nil }
     var cursor = Archive.Cursor(index...index, in: other)
     do {
-      return try archive.nextBatch(&cursor)?.first == local ? epochs[0] : nil
+      return try archive.nextBatch(&cursor)?.entries.first == local ? epochs[0] : nil
     } catch  where error.code == .missing || error.code == .corrupt {
       return nil
     }
@@ -252,10 +252,10 @@ package struct ArchiveWriter {
   }
 
   /// Adds committed entries of one batch to the next object, and stores it once it is full.
-  package mutating func append(_ entries: [Entry]) throws(ArchiveError) {
+  package mutating func append(_ entries: [Entry], storedBytes: Int) throws(ArchiveError) {
     guard let first = entries.first else { return }
-    if pending.batches.last?.last?.index != first.index - 1 { try flush() }
-    pending.batches.append(entries)
+    if pending.batches.last?.entries.last?.index != first.index - 1 { try flush() }
+    pending.batches.append((entries, storedBytes))
     pending.bytes += entries.reduce(0) { $0 + $1.payload.count + MemoryLayout<Entry>.stride }
     if pending.bytes >= Archive.objectBytes { try flush() }
   }
@@ -263,14 +263,14 @@ package struct ArchiveWriter {
   /// Stores the entries that have been appended.
   package mutating func flush() throws(ArchiveError) {
     let sources = exchange(&pending, with: ([], 0)).batches
-    guard let last = sources.last?.last else { return }
-    var merger = BatchMerger(group: catalog.history.group, compression: .lz4)
+    guard let last = sources.last?.entries.last else { return }
+    var merger = BatchMerger(group: catalog.history.group)
     let batches = (sources.flatMap { merger.add($0) } + merger.finish()).map(\.bytes)
-    let times = sources.joined().lazy.map(\.time)
+    let times = sources.lazy.flatMap(\.entries).map(\.time)
     let object = ArchiveObject(
       history: label(at: last.index), kind: .entries,
       checksum: batches.reduce(0) { CRC32C.extend($0, with: $1.span) },
-      previous: LogPosition(index: sources[0][0].index - 1),
+      previous: LogPosition(index: sources[0].entries[0].index - 1),
       last: LogPosition(term: last.term, index: last.index), times: times.min()!...times.max()!,
       size: batches.reduce(0) { $0 + $1.count }, parent: trimmedIndex)
     var chunks = batches.makeIterator()

@@ -69,10 +69,22 @@ def live_bytes(node):
     return int(node.status()["space_live"])
 
 
+def unmergeable_records():
+    """Batches that compress well, but only apart: LZ4 misses either the far or the near matches."""
+    while True:
+        tile = os.urandom(28_650) + bytes(900) + os.urandom(22_450)
+        far = (tile * 3)[:150_000] + os.urandom(20_000)
+        near = b"".join(os.urandom(4) * 6 for _ in range(3750))
+        for value in far, near, bytes(262_000):
+            yield [("XADD", "inbox0", "*", "f", value)]
+
+
 @pytest.mark.parametrize("tool", [None, "restore", "recover-quorum"])
-def test_records_do_not_grow_when_they_are_rewritten(cluster, tool):
-    node = cluster.start("--log-max", 16 * MIB, size=1)[1]
-    count, live = fill(node, shared_event), live_bytes(node)
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_records_do_not_grow_when_they_are_rewritten(cluster, tool, is_shared):
+    mib, commands = (16, shared_event) if is_shared else (48, unmergeable_records().__next__)
+    node = cluster.start("--log-max", mib * MIB, size=1)[1]
+    count, live = fill(node, commands), live_bytes(node)
     if tool:
         node.stop()
         shutil.move(node.log.path, "old")
@@ -84,7 +96,7 @@ def test_records_do_not_grow_when_they_are_rewritten(cluster, tool):
         node.start()
         cluster.wait_until_ready()
     delete_nothing(node, 8 * MIB)
-    assert node.metric("raftlog_relocated_records_total") >= 14 * count
+    assert node.metric("raftlog_relocated_records_total") >= len(commands()) * count
     assert node.call("XLEN", "inbox0") == count
     cluster.wait_until(lambda: live_bytes(node) < live + 3 * MIB, "the end of the cleaning")
     raftlog("scrub", "--at", node.client_address)

@@ -158,7 +158,7 @@ import Testing
       guard number != skipping else { continue }
       try writer.follow(epochs, through: last) { _ in nil }
       writer.trimmedIndex = boundary.index
-      try writer.append(entries)
+      try writer.append(entries, storedBytes: Layout.page)
       try writer.flush()
       try writer.put(writer.start(after: boundary, at: entries.last!.time), from: nil)
     }

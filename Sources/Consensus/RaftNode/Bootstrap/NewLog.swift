@@ -71,8 +71,7 @@ package struct NewLog: ~Copyable {
     self.directory = directory
     self.boundary = boundary
     self.time = time ?? .epoch
-    // The entries must not grow, so no sample decides whether to compress them.
-    encoder = BatchMerger(group: group, compression: .thorough)
+    encoder = BatchMerger(group: group)
     self.random = random
     self.engine = engine
     self.driver = driver
@@ -84,8 +83,8 @@ package struct NewLog: ~Copyable {
     for warning in engine.drainWarnings() { reporter.report(warning: warning) }
   }
 
-  package mutating func append(_ entries: [Entry]) throws {
-    for batch in encoder.add(entries) { try append(batch) }
+  package mutating func append(_ entries: [Entry], storedBytes: Int = Layout.page) throws {
+    for batch in encoder.add((entries, storedBytes)) { try append(batch) }
   }
 
   package mutating func append(_ batch: Batch) throws {

@@ -119,7 +119,7 @@ package struct QuorumRecovery: Sendable {
       clusterName = evidence.newestVote?.clusterName
       try requireSnapshot()
       boundary = try findBoundary()
-      last = try replay(from: boundary.index + 1) { _ in } ?? boundary
+      last = try replay(from: boundary.index + 1) { _, _ in } ?? boundary
     } catch {
       throw LogError(wrapping: error)
     }
@@ -194,8 +194,8 @@ package struct QuorumRecovery: Sendable {
   /// Passes the entries that the new cluster would have in `range` to `body`, in batches.
   package func read(_ range: ClosedRange<LogIndex>, into body: ([Entry]) throws -> Void) throws {
     _ = try replay(
-      from: max(range.lowerBound, boundary.index + 1), through: min(range.upperBound, last.index),
-      body)
+      from: max(range.lowerBound, boundary.index + 1), through: min(range.upperBound, last.index)
+    ) { entries, _ in try body(entries) }
   }
 
   /// Passes the entries from `first` through `limit` to `body`, in batches, and stops at the first
@@ -203,7 +203,8 @@ package struct QuorumRecovery: Sendable {
   ///
   /// - Returns: The position of the last entry passed, or `nil` if there is none.
   private func replay(
-    from first: LogIndex, through limit: LogIndex = .max, _ body: ([Entry]) throws -> Void
+    from first: LogIndex, through limit: LogIndex = .max,
+    _ body: ([Entry], _ storedBytes: Int) throws -> Void
   ) throws -> LogPosition? {
     let log = survivor.log
     guard log.terms.contains(snapshot) else { return nil }
@@ -224,7 +225,7 @@ package struct QuorumRecovery: Sendable {
         let entries = zip(stored.indices, batch.intactEntries(in: stored.indices))
           .prefix { $0 == $1.index && log.terms.term(at: $0) == $1.term }.map(\.1)
         guard let entry = entries.last else { continue }
-        try body(entries)
+        try body(entries, batch.header.bodyBytes)
         last = LogPosition(term: entry.term, index: entry.index)
       }
     }
@@ -258,8 +259,8 @@ package struct QuorumRecovery: Sendable {
     defer { log.reportWarnings(to: reporter) }
     do {
       let copied =
-        try replay(from: boundary.index + 1) { entries in
-          try log.append(entries)
+        try replay(from: boundary.index + 1) { entries, storedBytes in
+          try log.append(entries, storedBytes: storedBytes)
           progress(entries[entries.count - 1].index)
         } ?? boundary
       guard copied == last, copied.index >= snapshot.index else {

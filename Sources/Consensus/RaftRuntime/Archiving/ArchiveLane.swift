@@ -179,7 +179,8 @@ final class ArchiveLane: @unchecked Sendable {
       for stored in try source.read(bytesMax: Archive.objectBytes, in: directory, batchCache)
       where next < range.upperBound {
         let last = min(stored.indices.upperBound, range.upperBound - 1)
-        try writer.append(stored.batch.entries(in: next...last))
+        try writer.append(
+          stored.batch.entries(in: next...last), storedBytes: stored.batch.header.bodyBytes)
         next = last + 1
       }
     } catch let error as LogError {

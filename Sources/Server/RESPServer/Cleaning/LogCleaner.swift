@@ -17,29 +17,47 @@ import RaftNode
 final class LogCleaner: @unchecked Sendable {
   /// Collects the first records of a plan for one entry, a batch at a time.
   private struct Step {
-    private(set) var rest: Relocation
-    private(set) var contents: [Relocation.Content] = []
+    private let plan: Relocation
+    /// For each batch, its moved records and its stored size.
+    private var parts: [(content: Relocation.Content, sourceBytes: Int)] = []
     private(set) var count = 0
     /// The number of records that fit if they are packed.
     let countMax: Int
     /// The number of batches to take even if they exceed `countMax`, or `bytesMax` uncompressed.
     var batchesMin = 1
     private let bytesMax: Int
-    /// The size of the entry, which includes the garbage in copies, and an upper bound when stored.
+    /// The size of the entry, which includes the garbage in copies, and its size when it is stored.
     private(set) var (bytes, storedBytes) = (0, 0)
-    /// The size of the frames of the batches.
-    private var sourceBytes = 0
+    /// The result of `finish`.
+    private(set) var payload = Bytes()
 
     init(_ plan: Relocation, bytesMax: Int) {
-      (rest, countMax, self.bytesMax) = (plan, plan.count(fitting: bytesMax), bytesMax)
+      (self.plan, countMax, self.bytesMax) = (plan, plan.count(fitting: bytesMax), bytesMax)
     }
+
+    var rest: Relocation { plan.split(after: count).rest }
 
     /// Whether the entry's headers start another page, which can double a compressed batch. A second
     /// batch makes up for them, because it sheds its own.
     var needsSecondBatch: Bool {
-      contents.count == 1 && storedBytes < bytesMax / 2
-        && Layout.frameHeader + Layout.bodyHeader + Layout.tableRow
-          + LZ4.size(of: Relocation.payload(of: contents)) > sourceBytes
+      storedBytes < bytesMax / 2 && !fits(in: parts.map(\.sourceBytes))
+    }
+
+    private func fits(in sizes: [Int]) -> Bool {
+      Layout.bodyHeader + Layout.tableRow + storedBytes
+        <= BatchMerger.storedBytesMax(replacing: sizes)
+    }
+
+    /// Encodes the entry. It drops batches while they compress worse together than apart.
+    mutating func finish() {
+      payload = Relocation.payload(of: parts.map(\.content))
+      count = parts.reduce(0) { $0 + $1.content.recordCount }
+      (bytes, storedBytes) = (payload.count, payload.count)
+      let sizes = parts.map { min($0.sourceBytes, $0.content.storedBytes + 2 * Layout.bodyHeader) }
+      if !fits(in: sizes) { storedBytes = LZ4.size(of: payload) }
+      guard parts.count > 1, !fits(in: sizes) else { return }
+      parts.removeLast(parts.count / 2)
+      finish()
     }
 
     /// Adds the batches of a page, and returns `false` if one did not fit.
@@ -49,18 +67,16 @@ final class LogCleaner: @unchecked Sendable {
           page.indices.contains($0.index) && $0.index <= batch.last && page.body(at: $0) != nil
         }
         guard added > 0 else { continue }
-        let isRequired = contents.count < batchesMin
+        let isRequired = parts.count < batchesMin
         guard isRequired || count + added <= countMax && bytes < bytesMax else { return false }
-        let parts = rest.split(after: added)
         // Each of two batches leaves room for half of the entry's headers.
-        let content = parts.step.content(
+        let content = rest.split(after: added).step.content(
           storedBytes: batch.storedBytes - Layout.frameHeader, payload: page.payload)
         let (size, stored) = (bytes + content.bytes.count, storedBytes + content.storedBytes)
         guard count == 0 || stored <= bytesMax && size <= bytesMax * (isRequired ? 32 : 1)
         else { return false }
-        contents.append(content)
-        (rest, count, bytes, storedBytes) = (parts.rest, count + added, size, stored)
-        sourceBytes += Layout.roundUpToPage(Layout.frameHeader + batch.storedBytes)
+        parts.append((content, batch.storedBytes))
+        (count, bytes, storedBytes) = (count + added, size, stored)
       }
       return true
     }
@@ -154,10 +170,13 @@ final class LogCleaner: @unchecked Sendable {
       [self] result in
       switch result {
       case .success where !isFirst && step.rest.count == 0: check()
-      case .success where partial == nil && step.rest.count > 0 && step.needsSecondBatch:
+      case .success:
+        step.finish()
+        guard partial == nil, step.rest.count > 0, step.needsSecondBatch else {
+          return propose(step, of: plan, in: term, startedAt: start)
+        }
         step.batchesMin = 2
         load(plan, in: term, isFirst: isFirst, continuing: step)
-      case .success: propose(step, of: plan, in: term, startedAt: start)
       case .failure(let error):
         // A trimmed record is not selected again, so one that is still compacted has been lost.
         let (code, index) = (error.cause.code, error.entries.lowerBound)
@@ -169,11 +188,10 @@ final class LogCleaner: @unchecked Sendable {
 
   private func propose(_ step: Step, of plan: Relocation, in term: Term, startedAt start: Duration)
   {
-    let payload = Relocation.payload(of: step.contents)
-    let (count, rest, bytes) = (step.count, step.rest, payload.count)
+    let (count, rest, bytes) = (step.count, step.rest, step.bytes)
     var options = ProposalOptions(fence: term, spaceUse: .cleaning)
     options.stateBytes = step.storedBytes
-    node?.perform(payload: payload, options: options) { [self] result in
+    node?.perform(payload: step.payload, options: options) { [self] result in
       host.execute { [self] in
         switch result {
         case .success(let output):

@@ -44,8 +44,8 @@ struct DeliveryHistory {
     var start = DeliveryHistory()
     try view.read(
       from: min(index - 1, view.commitHint ?? .max), to: index - 1, onDamage: { _ in }
-    ) {
-      start.record($0)
+    ) { entries, _ in
+      start.record(entries)
       return true
     }
     if start.fingerprints.last?.index == index - 1 { fingerprints = start.fingerprints }

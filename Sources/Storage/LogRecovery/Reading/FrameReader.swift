@@ -51,12 +51,16 @@ package struct FrameReader {
 
   // MARK: Reading an expected batch
 
+  /// The stored size of the batch that `entries(at:in:)` has read last.
+  private(set) var lastBatchBytes = 0
+
   /// Returns all entries in `range` from the batch at `location`, which must cover that range.
   package mutating func entries(
     at location: BatchLocation, in range: ClosedRange<LogIndex>
   ) throws(LogError) -> [Entry] {
     try withErrorContext(range, at: location) { reader in
       let batch = try reader.batch(at: location)
+      reader.lastBatchBytes = batch.header.bodyBytes
       let entries = try batch.entries(in: range)
       guard entries.count == Int(range.upperBound - range.lowerBound) + 1 else {
         throw FormatError(

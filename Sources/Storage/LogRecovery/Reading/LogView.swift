@@ -148,7 +148,7 @@ public struct LogView: Sendable {
     }
     try read(
       from: from, to: to, onDamage: { try Self.report(addingDoubts(to: $0), to: onDamage) },
-      into: visit)
+      into: { entries, _ in try visit(entries) })
     guard !doubts.isEmpty else { return }
     let failure = confirmed.blockingFindings.compactMap(\.failure).first
     let cause = (failure ?? confirmed.evidence.watermark.failure)?.error
@@ -161,8 +161,8 @@ public struct LogView: Sendable {
   /// Returns an entry, or `nil` if it is not in the log or cannot be read.
   package func entry(at index: LogIndex) -> Entry? {
     var entry: Entry?
-    try? read(from: index, to: index, onDamage: { throw $0 }) {
-      entry = $0.first
+    try? read(from: index, to: index, onDamage: { throw $0 }) { entries, _ in
+      entry = entries.first
       return false
     }
     return entry
@@ -196,7 +196,7 @@ public struct LogView: Sendable {
   /// Reads like `replay`, but leaves it to the caller to report doubts.
   package func read(
     from: LogIndex = 1, to: LogIndex = .max, onDamage: (LogError) throws -> Void,
-    into visit: ([Entry]) throws -> Bool
+    into visit: ([Entry], _ storedBytes: Int) throws -> Bool
   ) throws {
     var next = max(from, firstIndex)
     let end = min(to, lastIndex)
@@ -237,7 +237,7 @@ public struct LogView: Sendable {
           try onDamage(error)
           continue
         }
-        guard try visit(entries) else { return }
+        guard try visit(entries, reader.lastBatchBytes) else { return }
       }
       // Report damage of unknown extent as a single open-ended range.
       if segment.endsInDamage, to > lastIndex { return try onDamage(segment.damage(next, nil)) }

@@ -192,7 +192,7 @@ struct Salvage: InspectCommand {
           progress.clear()
           Output.printDiagnostic(damage.message)
         },
-        into: { entries in
+        into: { entries, _ in
           // A synthesized manifest serves only to describe the damage.
           guard !inspection.isReconstructed else { return true }
           let previous = entries[0].index - 1
