@@ -48,6 +48,8 @@ public struct Status: Hashable, Sendable {
     public var isResponsive: Bool
     /// Whether the follower's disk is full, and the leader's is not.
     package var lacksSpace = false
+    /// See `SpaceReport.stepBytes`.
+    package var stepBytes: Int
     /// Whether the follower is shutting down or stalled. The runtime sets this.
     package var declinesLeadership = false
   }
@@ -167,6 +169,7 @@ extension Status {
 extension Status.Peer {
   init(_ progress: Progress, responsiveSince cutoff: Duration, isLeaderFull: Bool) {
     lacksSpace = progress.space.report.isFull && !isLeaderFull
+    stepBytes = progress.space.report.stepBytes
     isResponsive = progress.lastContact >= cutoff
     id = progress.id
     match = progress.match

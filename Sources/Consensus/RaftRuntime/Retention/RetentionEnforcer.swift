@@ -20,6 +20,9 @@ final class RetentionEnforcer: @unchecked Sendable {
   /// The index after the entries that had been applied by a monotonic time. This shows their age even
   /// if their own times are in the future, as they are after the correction of a clock.
   private var mark: (index: LogIndex, time: Duration)?
+  /// The sizes of the applied batches at the start of the log; see `measure`.
+  private var batches: [(indices: Range<LogIndex>, bytes: Int)] = []
+  private var isMeasuring = false
   private let host: any NodeHost
   private let directory: any StorageDirectory
   private let proposals: ProposalPipeline
@@ -51,7 +54,7 @@ final class RetentionEnforcer: @unchecked Sendable {
 
   /// The time at which a sleeping leader must check again.
   private var nextExpiry: Duration? {
-    state.policy.age != nil && !state.isEmpty ? nextSearch : nil
+    isMeasuring ? .zero : state.policy.age != nil && !state.isEmpty ? nextSearch : nil
   }
 
   private func scheduleCheck() {
@@ -75,10 +78,7 @@ final class RetentionEnforcer: @unchecked Sendable {
       awaitedIndex = .max
       return propose(.release, in: member.node.term)
     }
-    let segments = member.node.storage.segments.map {
-      ($0.firstIndex..<max($0.firstIndex, $0.lastIndex + 1), $0.entryBytes)
-    }
-    let (state, term) = (state, member.node.term)
+    let (segments, state, term) = (measure(member), state, member.node.term)
     awaitedIndex = .max
     guard let age = state.policy.age, host.now >= nextSearch else {
       return propose(state.dueTrim(firstRecent: 0, segments: segments), in: term)
@@ -104,6 +104,33 @@ final class RetentionEnforcer: @unchecked Sendable {
         propose(state.dueTrim(firstRecent: index, segments: segments) ?? record, in: term)
       }
     }
+  }
+
+  /// Returns the units that a limit in bytes can trim, with lower bounds on their sizes.
+  ///
+  /// They are segments, unless a member has too little space for one of that size. The oldest is then
+  /// divided into its batches, which are measured in the background.
+  private func measure(_ member: OpenMember) -> [(indices: Range<LogIndex>, bytes: Int)] {
+    let retained = member.node.storage.segments.drop { $0.lastIndex < state.startIndex }
+    let segments = retained.map {
+      (indices: $0.firstIndex..<max($0.firstIndex, $0.lastIndex + 1), bytes: $0.entryBytes)
+    }
+    let step = member.node.status.peers.reduce(member.node.budget.report.stepBytes) {
+      min($0, $1.stepBytes)
+    }
+    batches.removeFirst(batches.prefix { $0.indices.upperBound <= state.startIndex }.count)
+    guard state.policy.bytes != nil, let oldest = retained.first, oldest.bytes / 2 > step
+    else { return segments }
+    let next = batches.last?.indices.upperBound ?? state.startIndex
+    if !isMeasuring, case let last = min(oldest.lastIndex, member.node.applied), next <= last {
+      isMeasuring = true
+      host.execute(on: .reader) { [self, seek = member.node.timeSeek] in
+        let sizes = (try? seek.batchSizes(in: next..<last + 1, in: directory)) ?? []
+        host.execute { [self] in (batches, isMeasuring) = (batches + sizes, false) }
+      }
+    }
+    return Array(batches.prefix { $0.indices.upperBound <= oldest.lastIndex + 1 })
+      + segments.dropFirst()
   }
 
   private func propose(_ command: RetentionCommand?, in term: Term) {

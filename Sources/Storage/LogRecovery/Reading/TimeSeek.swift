@@ -57,6 +57,31 @@ package struct TimeSeek: Sendable {
     return start
   }
 
+  /// Returns the batches that end in `range`, which lies in one segment, up to the first damage.
+  ///
+  /// Sizes are as in `SegmentDensity.entryBytes`, but omit the payloads of an incomplete batch.
+  package func batchSizes(in range: Range<LogIndex>, in directory: any StorageDirectory) throws
+    -> [(indices: Range<LogIndex>, bytes: Int)]
+  {
+    guard let segment = segments.first(where: { $0.lastIndex >= range.lowerBound }) else {
+      return []
+    }
+    let header = segment.record.header(group: group)
+    let file = try directory.open(segment.record.fileName, .read)
+    let all =
+      try segment.batches ?? SegmentIndex.load(segment.record, header: header, from: file).batches
+    var reader = try FrameReader(file, header: header, windowBytes: Layout.page)
+    var sizes: [(indices: Range<LogIndex>, bytes: Int)] = []
+    // The limit leaves the lane to other reads.
+    for location in all.lazy.filter({ range.contains($0.lastIndex) }).prefix(1024) {
+      guard let batch = try? reader.batchHeader(at: location) else { break }
+      let indices = max(location.firstIndex, range.lowerBound)..<location.lastIndex + 1
+      sizes.append(
+        (indices, 24 * indices.count + (indices.count == batch.count ? batch.rawBytes : 0)))
+    }
+    return sizes
+  }
+
   /// Advances `start` past the entries before `time`. Reads batch headers and one batch.
   ///
   /// - Returns: Whether the search continues in the next segment.
