@@ -391,6 +391,32 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     try await log.close()
   }
 
+  @Test(arguments: [false, true])
+  func fewEntriesDoNotKeepASegmentFromALargerQuota(reopens: Bool) async throws {
+    let disk = SharedDisk()
+    func open(quota: Int?) throws -> SegmentedLog {
+      let options = smallSegments { ($0.segmentBytes, $0.bytesMax) = (1 << 20, quota) }
+      return try SegmentedLog.open(disk, options: options, seed: .random(in: 0 ... .max))
+    }
+    var random = SplitMix64(seed: 1)
+    let payload = Bytes((0..<15_000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+    var log = try open(quota: nil)
+    for _ in 0..<40 { try await log.append(payload) }
+    try await log.close()
+    log = try open(quota: 512 << 10)
+    while (try? await log.append(payload)) != nil {}
+    let last = log.durableIndex
+    try await log.trim(before: last - 2)
+    if reopens {
+      try await log.close()
+      log = try open(quota: 512 << 10)
+    }
+    for _ in 0..<5 { try await log.append(payload) }
+    #expect(try log.read(from: last - 2).map(\.payload) == Array(repeating: payload, count: 8))
+    #expect(log.status.diskBytes <= 512 << 10)
+    try await log.close()
+  }
+
   @Test func appendsFailAtQuotaAndResumeAfterCompaction() async throws {
     let disk = SharedDisk()
     let options = smallSegments { $0.bytesMax = 200 << 10 }

@@ -6,6 +6,7 @@ import Raft
 import RaftLog
 import RaftLogTesting
 import SimulatedIO
+import Synchronization
 import Testing
 
 /// Retains each command, and also keeps half of it. A command of one byte releases them all.
@@ -162,6 +163,67 @@ private struct IndexedBlobs: StateMachine {
       let next = try await log.append([2])
       #expect(try await log.follow(from: .after(last)).first { _ in true }?.index == next)
     }
+  }
+
+  /// A log with segments of up to twice `capacity`, and a quota that is read at each start.
+  private func logs(nodes: Int, quota: @escaping @Sendable () -> Int? = { nil }) throws
+    -> TestCluster<ReplicatedLog<Bytes>>
+  {
+    try TestCluster(nodes: nodes) {
+      var configuration = $0
+      configuration.options.engine.segmentBytes = 2 * Self.capacity
+      configuration.options.engine.bytesMax = quota()
+      return ReplicatedLog<Bytes>(configuration: configuration)
+    }
+  }
+
+  /// Appends entries of 16 KB, and returns their indices.
+  @discardableResult
+  private func append(_ count: Int, to cluster: TestCluster<ReplicatedLog<Bytes>>) async throws
+    -> [LogIndex]
+  {
+    var indices: [LogIndex] = []
+    for key in 0..<count {
+      indices.append(try await cluster.run { try await cluster[1].append(Blobs.set(key)) })
+      cluster.advance(by: .milliseconds(50))
+    }
+    return indices
+  }
+
+  @Test(arguments: [1, 3], [false, true])
+  func fewEntriesDoNotKeepASegmentFromALargerQuota(nodes: Int, usesPolicy: Bool) async throws {
+    let quota = Mutex<Int?>(nil)
+    let cluster = try logs(nodes: nodes) { quota.withLock { $0 } }
+    let indices = try await append(150, to: cluster)
+    quota.withLock { $0 = Self.capacity }
+    try restartAll(cluster)
+    cluster.advance(by: .seconds(3))
+    await #expect(throws: ReplicatedLogError.self) { try await append(1, to: cluster) }
+    try await cluster.run {
+      try await usesPolicy
+        ? cluster[1].setRetention(bytes: 150_000) : cluster[1].trim(before: indices[140])
+    }
+    cluster.advance(by: .seconds(3))
+    for node in cluster.nodes {
+      let first = try await cluster.run {
+        try await cluster[node].follow().first { _ in true }
+      }
+      #expect(first?.index == indices[140] && first?.value == Blobs.set(140))
+      #expect(cluster[diskOf: node].usedBytes < Self.capacity / 2)
+    }
+    try await append(10, to: cluster)
+  }
+
+  @Test func retentionKeepsTheLogWithinTheSmallerDisksOfFollowers() async throws {
+    let cluster = try logs(nodes: 3)
+    let leader = try cluster.leader()
+    for node in cluster.nodes where node != leader {
+      cluster[diskOf: node].capacity = Self.capacity
+    }
+    try await cluster.run { try await cluster[1].setRetention(bytes: 150_000) }
+    let indices = try await append(250, to: cluster)
+    cluster.advance(by: .seconds(1))
+    #expect(try await cluster.run { try await cluster[1].bounds.firstIndex } == indices[240])
   }
 
   /// The failure releases the headroom, which is meant for deletions.

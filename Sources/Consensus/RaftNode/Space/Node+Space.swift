@@ -26,6 +26,9 @@ struct SpaceState {
   fileprivate var overdraftBytes = 0
   /// The overdraft after the replay, to which a node can return until it has enough space.
   fileprivate var overdraftLimit: Int?
+  /// The room for deletions in a log that started above its quota and has no cleaner, as a limit on
+  /// its size. It falls as the log shrinks.
+  fileprivate var logBytesMax: Int?
   /// The last `NodeEvent.releaseSpace`: the entry that a snapshot must cover, and when it expires.
   fileprivate var release: (index: LogIndex, end: Duration) = (0, .zero)
   fileprivate var checkedAppendedBytes = 0
@@ -62,14 +65,27 @@ extension Node {
   /// The estimated size of the log and the published snapshots.
   package var fileBytes: Int { engine.diskBytes + newestSnapshotBytes + snapshots.olderBytes }
 
-  /// Whether another group waits for the space that a snapshot may free.
-  var owesSnapshot: Bool { now < space.release.end && snapshotIndex ?? 0 < space.release.index }
+  /// Whether another group or `segmentToShrink` waits for the space that a snapshot may free.
+  var owesSnapshot: Bool {
+    now < space.release.end && snapshotIndex ?? 0 < space.release.index
+      || engine.shrinksStart && snapshots.newest?.boundary.index ?? 0 < releasedIndex
+  }
 
   /// Whether space may return without another entry.
   var isReclaiming: Bool {
     budget.needsSnapshot || snapshots.isTaking || engine.isRepacking
       || applied < min(core.commitIndex, durableIndex)
   }
+
+  /// A segment from a larger disk or quota whose released entries a full node has to remove by a
+  /// repack, because it has no cleaner.
+  private var segmentToShrink: SegmentRecord? {
+    budget.report.isFull && retainsAll
+      ? engine.oversizedSegment(startingAt: releasedIndex + 1) : nil
+  }
+
+  /// Whether the application retains entries that no cleaner can move.
+  private var retainsAll: Bool { retention.firstIndex != nil && retention.liveData == nil }
 
   private var newestSnapshotBytes: Int { snapshots.newest?.bytes ?? 0 }
 
@@ -128,7 +144,6 @@ extension Node {
 
   private func measureSegments() -> [SpaceBudget.Segment] {
     let (boundary, released) = (snapshots.newest?.boundary.index ?? 0, releasedIndex)
-    let retainsAll = retention.firstIndex != nil && retention.liveData == nil
     var (extents, overhang, extentBytes) = ((retention.liveData?.extents ?? [])[...], 0, 0)
     var segments: [SpaceBudget.Segment] = []
     for record in engine.manifest.segments where record.end?.index ?? .max > boundary {
@@ -252,6 +267,9 @@ extension Node {
     state.engine.limitSegments(toBytes: needsSmallest ? 0 : step)
     state.engine.limitRepacking(toBytes: budget.repackBytesMax, padding: budget.toleranceBytes)
     limitRepacking()
+    let oversized = segmentToShrink
+    state.engine.shrinksStart = oversized != nil
+    if let oversized, oversized.end == nil { state.engine.releaseUnusedSpace() }
     // A marker after each of the cleaner's entries would make the moved records grow.
     state.engine.writesMarkers = !budget.report.needsCleaning
     // Preallocation must not take the space of the next snapshot, as long as that can free any.
@@ -265,8 +283,12 @@ extension Node {
     let disk = usage.capacity.map {
       min($0, SpaceBudget.unlimited) - (isBlocked ? usage.snapshotBytes - step : reserved)
     }
+    let quota = usage.quota ?? .max
+    let limit = min(
+      space.logBytesMax ?? (engine.diskBytes > quota ? .max : 0), engine.diskBytes + 4 * step)
+    space.logBytesMax = limit
     state.engine.diskBytesMax = min(
-      disk ?? .max, (usage.quota ?? .max) + space.overdraftBytes)
+      disk ?? .max, retainsAll ? max(quota, limit) : quota + space.overdraftBytes)
     // Only a segment that has ended can be deleted.
     let active = usage.segments[usage.segments.count - 2]
     let isIdle = snapshotIndex == engine.lastIndex && active.state == .released
@@ -290,7 +312,7 @@ extension Node {
     if let uid = core.obsoleteTransfer { failTransfer(uid) }
     let (wasHolding, isNearlyFull) = (sender.isHolding, diskFull != nil || !allFilesFit)
     sender.updateHold(within: space, bytesKept: schedule.policy.bytesKept, &state)
-    compact(on: .spaceCheck(isNearlyFull: isNearlyFull))
+    compact(on: .spaceCheck(isNearlyFull: isNearlyFull || engine.shrinksStart))
     // Compaction does not remove the fallback snapshot while the entries after it are retained.
     if isNearlyFull, repairer.corruptSnapshot == nil, snapshots.olderBytes > budget.toleranceBytes {
       state.snapshots.removeObsolete(logStart: .max, on: &state.snapshotLane)

@@ -73,6 +73,7 @@ extension LogEngine {
     let hasAdvanced = appender.durableOrdinal > appender.record.durableThrough
     if hasAdvanced, manifestWriter.dropSupersededSegments() { return nil }
     allocator.cancelRequest()
+    if isShrinkingStart { return nil }
     failQueuedWrites(
       LogError(
         .quotaExceeded,

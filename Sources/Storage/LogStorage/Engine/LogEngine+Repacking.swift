@@ -35,8 +35,32 @@ extension LogEngine {
     }
   }
 
-  /// Whether the log is repacking a segment, or is about to look for one.
-  package var isRepacking: Bool { repacker.isBusy || repacker.wantsPlan }
+  /// Whether the log is repacking a segment, or is about to look for a sparse one.
+  package var isRepacking: Bool { repacker.isBusy || repacker.wantsPlan && repacker.hasExcess }
+
+  /// Returns the oversized segment that a repack would shrink if the log started at `first`.
+  package func oversizedSegment(startingAt first: LogIndex) -> SegmentRecord? {
+    guard let segment = manifest.segments.first(where: { $0.end?.index ?? .max >= first })
+    else { return nil }
+    return repacker.shrunkBytes(
+      of: segment, to: segment.end ?? appender.end, from: first, segmentBytes: allocator.bytesMax
+    ).map { _ in segment }
+  }
+
+  /// Whether the log shrinks such a segment. A standalone log always does.
+  package var shrinksStart: Bool {
+    get { repacker.limits.shrinksStart }
+    set { repacker.limits.shrinksStart = newValue }
+  }
+
+  /// Whether the background lane of a standalone log is working toward that.
+  var isShrinkingStart: Bool {
+    guard !isClusterMember, !isClosing,
+      let segment = oversizedSegment(startingAt: manifest.firstIndex),
+      segment.end != nil, segment.uid == manifest.segments[0].uid
+    else { return false }
+    return segment.seal != nil || segment.hasDiscardedTail || sealer.hasWork
+  }
 
   /// Returns the segment that a repack has found to be damaged since the last call, if any.
   package mutating func takeDamagedSegment() -> SegmentRecord? { repacker.damaged.take() }

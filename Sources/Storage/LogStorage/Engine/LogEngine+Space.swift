@@ -44,11 +44,13 @@ extension LogEngine {
     return segmentBytes + recovery + snapshotBytes + written + rest + segmentBytes
   }
 
-  /// Whether a standalone log has no entries, but occupies more than one regular segment. A large
-  /// entry, a lowered quota or a crash can cause that.
-  var isEmptyButOversized: Bool {
-    !isClusterMember && appender.end.index < manifest.firstIndex
-      && manifest.segments.reduce(0) { $0 + $1.capacity } > allocator.bytesMax
+  /// Whether a standalone log can free more than a regular segment of trimmed entries once its active
+  /// segment has ended. A large entry, a lowered quota or a crash can cause that.
+  var rollFreesSpace: Bool {
+    guard !isClusterMember else { return false }
+    return appender.end.index < manifest.firstIndex
+      ? manifest.segments.reduce(0) { $0 + $1.capacity } > allocator.bytesMax
+      : oversizedSegment(startingAt: manifest.firstIndex)?.uid == appender.record.uid
   }
 
   /// Holds back `bytes` of disk space in a file, or releases that space if `bytes` is 0.

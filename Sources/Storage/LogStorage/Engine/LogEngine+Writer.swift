@@ -222,7 +222,7 @@ extension LogEngine {
   /// any pending manifest changes, or `nil` if there are none.
   private mutating func rollJob(requiredBytes bytes: Int) -> DiskJob? {
     // A roll that leads to a deletion must not fail for lack of space. A large batch rolls again.
-    let freesSpace = if case .truncate? = queue.first { true } else { isEmptyButOversized }
+    let freesSpace = if case .truncate? = queue.first { true } else { rollFreesSpace }
     let bytes = freesSpace ? Layout.page : bytes
     guard let preallocated = acquireSegment(requiredBytes: bytes, freesSpace: freesSpace) else {
       return flushManifestJob()

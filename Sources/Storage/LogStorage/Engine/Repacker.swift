@@ -6,6 +6,8 @@ import LogRecovery
 /// Repacking starts when the sparse segments together have more than `paddingBytesMax` of padding.
 /// A busy log leaves alone the segments that compaction has reached. An idle log repacks them too,
 /// and ends its active segment if that alone has too much padding.
+///
+/// It also removes the compacted entries from an oversized first segment, as after a lowered quota.
 struct Repacker: ~Copyable {
   /// The limits that a cluster node sets.
   struct Limits {
@@ -15,6 +17,8 @@ struct Repacker: ~Copyable {
     var released: LogIndex = 0
     /// The disk space for the new segment, in bytes.
     var freeBytes = Int.max
+    /// Whether to remove the compacted entries from an oversized segment.
+    var shrinksStart = true
   }
 
   /// The size up to which segments are merged.
@@ -29,6 +33,7 @@ struct Repacker: ~Copyable {
   /// The total `SegmentDensity.entryBytes` of the ended segments.
   private(set) var entryBytes = 0
   private var lastEndedIndex: LogIndex = 0
+  private var startsInsideSegment = false
   private var lastWriteTime: Duration?
   private var isIdle = false
   /// Whether anything has changed since the last search for segments to repack.
@@ -48,6 +53,7 @@ struct Repacker: ~Copyable {
     didSet {
       if oldValue.committed < min(limits.committed, lastEndedIndex)
         || limits.released < oldValue.released || limits.freeBytes > oldValue.freeBytes
+        || limits.shrinksStart && !oldValue.shrinksStart
       {
         needsPlan = true
       }
@@ -58,7 +64,7 @@ struct Repacker: ~Copyable {
     (paddingBytesMax, idleDelay) = (options.paddingBytesMax, options.repackIdleDelay)
     let active = opened.active
     activePaddingBytes = SegmentDensity(from: active.record.firstIndex, to: active.end).paddingBytes
-    if opened.isClusterMember { limits.committed = 0 }
+    if opened.isClusterMember { (limits.committed, limits.shrinksStart) = (0, false) }
     didCommit(opened.manifest)
   }
 
@@ -67,7 +73,8 @@ struct Repacker: ~Copyable {
   var hasExcess: Bool { paddingBytes > paddingBytesMax }
   var isBusy: Bool { repack != nil || finished != nil }
   var hasWork: Bool { repack != nil || wantsPlan }
-  var wantsPlan: Bool { needsPlan && hasExcess && !isBusy }
+  var wantsPlan: Bool { needsPlan && mayGain && !isBusy }
+  private var mayGain: Bool { hasExcess || limits.shrinksStart && startsInsideSegment }
   /// Whether a verified segment is waiting for its manifest edit.
   var hasReplacement: Bool { finished != nil }
 
@@ -87,11 +94,13 @@ struct Repacker: ~Copyable {
       entryBytes += density.entryBytes
     }
     lastEndedIndex = manifest.active?.previousIndex ?? 0
+    startsInsideSegment =
+      manifest.segments.count > 1 && manifest.segments[0].firstIndex < manifest.firstIndex
   }
 
   /// The time at which the log becomes idle or failed repacks are retried, if that matters.
   var deadline: Duration? {
-    guard hasExcess else { return nil }
+    guard hasExcess else { return mayGain ? retryTime : nil }
     return .earlier(retryTime, isIdle ? nil : lastWriteTime.map { $0 + idleDelay })
   }
 
@@ -111,6 +120,19 @@ struct Repacker: ~Copyable {
 
   // MARK: Planning
 
+  /// Estimates the size of a segment's entries from `first` onward. Returns `nil` unless it has more
+  /// than twice the regular `segmentBytes`, and the earlier entries take about that size or more.
+  func shrunkBytes(
+    of segment: SegmentRecord, to end: SegmentEnd, from first: LogIndex, segmentBytes: Int
+  ) -> Int? {
+    guard end.offset / 2 > segmentBytes, segment.firstIndex < first, first <= end.index,
+      paddingBytesMax < .max, !excluded.contains(segment.uid)
+    else { return nil }
+    let share = Double(end.index + 1 - first) / Double(end.index + 1 - segment.firstIndex)
+    let bytes = Int(Double(end.offset) * share)
+    return end.offset - bytes >= segmentBytes ? bytes : nil
+  }
+
   /// Returns the adjacent segments to repack next, or `nil` if there are none.
   ///
   /// - Parameters:
@@ -122,6 +144,15 @@ struct Repacker: ~Copyable {
   {
     needsPlan = false
     let segments = manifest.segments
+    if limits.shrinksStart, let first = segments.first, let end = first.end,
+      first.seal != nil || first.hasDiscardedTail, end.index <= limits.committed,
+      let bytes = shrunkBytes(
+        of: first, to: end, from: manifest.firstIndex, segmentBytes: segmentBytes),
+      bytes + segmentBytes < limits.freeBytes
+    {
+      return [first]
+    }
+    guard hasExcess else { return nil }
     // `nil` stands for a segment that must be left alone.
     var densities: [SegmentDensity?] = []
     for segment in segments {
