@@ -417,6 +417,36 @@ private func smallSegments(_ configure: (inout EngineOptions) -> Void = { _ in }
     try await log.close()
   }
 
+  @Test(arguments: [false, true])
+  func truncationsAndCrashesDoNotFillTheQuota(crashes: Bool) async throws {
+    var (disk, random) = (SharedDisk(), SplitMix64(seed: 1))
+    let options = smallSegments {
+      ($0.segmentBytes, $0.initialSegmentBytes, $0.bytesMax) = (64 << 10, 64 << 10, 2 << 20)
+      ($0.entryBytesMax, $0.paddingBytesMax, $0.syncMarkerDelay) = (
+        64 << 10, 64 << 10, .seconds(60)
+      )
+    }
+    let noise = Bytes((0..<40_000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+    var log = try SegmentedLog.open(disk, options: options, seed: 1)
+    for _ in 0..<50 {
+      if crashes {
+        try await log.append(noise[0..<16_000])
+        try await log.append(noise[0..<10])
+        let state = disk.withDisk { $0.state }
+        try await log.close()
+        disk = SharedDisk()
+        disk.withDisk { $0.state = state }
+        log = try SegmentedLog.open(disk, options: options, seed: random.next())
+      } else {
+        try await log.append(contentsOf: payloads(1...20))
+        try await log.truncate(after: log.append(noise) - 1)
+      }
+    }
+    let kept = crashes ? [noise[0..<16_000], noise[0..<10]] : payloads(1...20)
+    #expect(try log.read(from: 1, bytesMax: .max).map(\.payload) == (0..<50).flatMap { _ in kept })
+    try await log.close()
+  }
+
   @Test func appendsFailAtQuotaAndResumeAfterCompaction() async throws {
     let disk = SharedDisk()
     let options = smallSegments { $0.bytesMax = 200 << 10 }

@@ -195,6 +195,11 @@ private struct IndexedBlobs: StateMachine {
     let quota = Mutex<Int?>(nil)
     let cluster = try logs(nodes: nodes) { quota.withLock { $0 } }
     let indices = try await append(150, to: cluster)
+    if !usesPolicy {
+      // The number of trimmed entries says nothing about their size.
+      let tiny = Array(repeating: Bytes(), count: 8000)
+      _ = try await cluster.run { try await cluster[1].append(contentsOf: tiny) }
+    }
     quota.withLock { $0 = Self.capacity }
     try restartAll(cluster)
     cluster.advance(by: .seconds(3))

@@ -252,7 +252,10 @@ extension Node {
       (usage.capacity ?? .max) / 4)
     // The headroom is a part of the free space. A node that writes nothing has no use for it.
     let hasGrown = exchange(&space.checkedAppendedBytes, with: appendedBytes) != appendedBytes
-    if !budget.fits(logBytes: headroom) {
+    let oversized = segmentToShrink
+    if oversized != nil {
+      space.headroomBytes = 0
+    } else if !budget.fits(logBytes: headroom) {
       if hasGrown || snapshots.isTaking || repairer.lastCorruptIndex > 0 { space.headroomBytes = 0 }
     } else if diskFull == nil, !snapshots.isTaking, usage.capacity != nil,
       budget.report.freeBytes >= budget.report.promisedBytes
@@ -267,8 +270,8 @@ extension Node {
     state.engine.limitSegments(toBytes: needsSmallest ? 0 : step)
     state.engine.limitRepacking(toBytes: budget.repackBytesMax, padding: budget.toleranceBytes)
     limitRepacking()
-    let oversized = segmentToShrink
-    state.engine.shrinksStart = oversized != nil
+    let shrinksEnds = retainsAll
+    state.engine.allowShrinking(start: oversized != nil, ends: shrinksEnds)
     if let oversized, oversized.end == nil { state.engine.releaseUnusedSpace() }
     // A marker after each of the cleaner's entries would make the moved records grow.
     state.engine.writesMarkers = !budget.report.needsCleaning

@@ -35,6 +35,10 @@ package final class SegmentRepack: DiskTask, @unchecked Sendable {
   package let sources: [SegmentRecord]
   package let temporaryName: String
   package private(set) var outcome: Outcome?
+  /// There is `noGain` unless the batches with entries before the first index take this many bytes.
+  package var compactedBytesMin = 0
+  /// The size of the new file after the next job.
+  package var bytes: Int { copy.end.offset }
 
   private let group: UID
   private let compression: Compression
@@ -112,6 +116,12 @@ package final class SegmentRepack: DiskTask, @unchecked Sendable {
       checked = (try SegmentFooter.read(file, size: seal.size, header: header), 0, 0)
     }
     let (footer, offset, digest) = checked.take()!
+    if case let bytesMin = exchange(&compactedBytesMin, with: 0), bytesMin > 0,
+      footer.batches.first(where: { $0.firstIndex >= nextIndex })?.offset ?? .max < bytesMin
+    {
+      outcome = .noGain
+      return nil
+    }
     guard offset < footer.offset else {
       try require(digest == seal.digest && footer.digest == seal.digest)
       return footer.batches
@@ -181,7 +191,7 @@ package final class SegmentRepack: DiskTask, @unchecked Sendable {
     _ = copy.takeChunks()
     stage = .verifying(segment)
     writes += segment.contentSteps
-    let sourceBytes = sources.reduce(0) { $0 + $1.density!.fileBytes }
+    let sourceBytes = sources.reduce(0) { $0 + ($1.seal?.size ?? $1.capacity) }
     // A result of the same size is kept if that prevents further attempts.
     let gainMin = segment.record.density!.isSparse ? 1 : 0
     if sourceBytes - segment.record.capacity < gainMin { outcome = .noGain }

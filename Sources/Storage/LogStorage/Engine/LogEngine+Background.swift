@@ -73,7 +73,7 @@ extension LogEngine {
     let hasAdvanced = appender.durableOrdinal > appender.record.durableThrough
     if hasAdvanced, manifestWriter.dropSupersededSegments() { return nil }
     allocator.cancelRequest()
-    if isShrinkingStart { return nil }
+    if isShrinking { return nil }
     failQueuedWrites(
       LogError(
         .quotaExceeded,

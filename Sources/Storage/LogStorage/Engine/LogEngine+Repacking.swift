@@ -14,7 +14,7 @@ extension LogEngine {
   package func entryBytes(of segment: SegmentRecord) -> Int {
     let end = segment.end ?? appender.end
     let count = end.index + 1 - segment.firstIndex
-    guard count >= end.statistics.entryCount else { return 24 * Int(min(count, 1 << 32)) }
+    guard !end.isTruncated(from: segment.firstIndex) else { return 24 * Int(min(count, 1 << 32)) }
     return SegmentDensity(from: segment.firstIndex, to: end).entryBytes
   }
 
@@ -38,28 +38,28 @@ extension LogEngine {
   /// Whether the log is repacking a segment, or is about to look for a sparse one.
   package var isRepacking: Bool { repacker.isBusy || repacker.wantsPlan && repacker.hasExcess }
 
-  /// Returns the oversized segment that a repack would shrink if the log started at `first`.
+  /// Returns the segment that has entries before and from `first`, if it is oversized.
   package func oversizedSegment(startingAt first: LogIndex) -> SegmentRecord? {
-    guard let segment = manifest.segments.first(where: { $0.end?.index ?? .max >= first })
+    guard let segment = manifest.segments.first(where: { ($0.end ?? appender.end).index >= first }),
+      segment.firstIndex < first, (segment.end ?? appender.end).offset / 2 > allocator.bytesMax
     else { return nil }
-    return repacker.shrunkBytes(
-      of: segment, to: segment.end ?? appender.end, from: first, segmentBytes: allocator.bytesMax
-    ).map { _ in segment }
+    return segment
   }
 
-  /// Whether the log shrinks such a segment. A standalone log always does.
-  package var shrinksStart: Bool {
-    get { repacker.limits.shrinksStart }
-    set { repacker.limits.shrinksStart = newValue }
+  /// Lets a cluster member repack `Repacker.segmentsToShrink`, as a standalone log always does.
+  package mutating func allowShrinking(start: Bool, ends: Bool) {
+    var limits = repacker.limits
+    (limits.shrinksStart, limits.shrinksEnds) = (start, ends)
+    repacker.limits = limits
   }
 
-  /// Whether the background lane of a standalone log is working toward that.
-  var isShrinkingStart: Bool {
-    guard !isClusterMember, !isClosing,
-      let segment = oversizedSegment(startingAt: manifest.firstIndex),
-      segment.end != nil, segment.uid == manifest.segments[0].uid
-    else { return false }
-    return segment.seal != nil || segment.hasDiscardedTail || sealer.hasWork
+  package var shrinksStart: Bool { repacker.limits.shrinksStart }
+
+  /// Whether the background lane of a standalone log is about to free such space.
+  var isShrinking: Bool {
+    guard !isClusterMember, !isClosing else { return false }
+    let segments = repacker.segmentsToShrink(manifest, segmentBytes: allocator.bytesMax)
+    return segments.contains(where: \.isFinal) || !segments.isEmpty && sealer.hasWork
   }
 
   /// Returns the segment that a repack has found to be damaged since the last call, if any.
@@ -82,7 +82,11 @@ extension LogEngine {
     let header = allocator.makeHeader(
       purpose: .repacked, firstIndex: isAtStart ? state.firstIndex : first.firstIndex,
       previousTerm: isAtStart ? state.previousTerm : first.previousTerm, in: state)
-    repacker.begin(SegmentRepack(sources, to: header, compression: options.compression))
+    let repack = SegmentRepack(sources, to: header, compression: options.compression)
+    if sources.count == 1, first.deadBytesMax == 0, first.density?.isSparse == false {
+      repack.compactedBytesMin = allocator.bytesMax
+    }
+    repacker.begin(repack)
     return repacker.nextTask()
   }
 

@@ -44,13 +44,15 @@ extension LogEngine {
     return segmentBytes + recovery + snapshotBytes + written + rest + segmentBytes
   }
 
-  /// Whether a standalone log can free more than a regular segment of trimmed entries once its active
+  /// Whether a standalone log may free more than a regular segment of deleted entries once its active
   /// segment has ended. A large entry, a lowered quota or a crash can cause that.
   var rollFreesSpace: Bool {
     guard !isClusterMember else { return false }
+    let first = appender.record.firstIndex
     return appender.end.index < manifest.firstIndex
       ? manifest.segments.reduce(0) { $0 + $1.capacity } > allocator.bytesMax
-      : oversizedSegment(startingAt: manifest.firstIndex)?.uid == appender.record.uid
+      : appender.end.offset / 2 > allocator.bytesMax
+        && (first < manifest.firstIndex || appender.end.isTruncated(from: first))
   }
 
   /// Holds back `bytes` of disk space in a file, or releases that space if `bytes` is 0.

@@ -7,7 +7,7 @@ import LogRecovery
 /// A busy log leaves alone the segments that compaction has reached. An idle log repacks them too,
 /// and ends its active segment if that alone has too much padding.
 ///
-/// It also removes the compacted entries from an oversized first segment, as after a lowered quota.
+/// It also copies the segments that hold other dead bytes; see `segmentsToShrink`.
 struct Repacker: ~Copyable {
   /// The limits that a cluster node sets.
   struct Limits {
@@ -19,6 +19,8 @@ struct Repacker: ~Copyable {
     var freeBytes = Int.max
     /// Whether to remove the compacted entries from an oversized segment.
     var shrinksStart = true
+    /// Whether to remove truncated entries and discarded tails.
+    var shrinksEnds = true
   }
 
   /// The size up to which segments are merged.
@@ -33,7 +35,10 @@ struct Repacker: ~Copyable {
   /// The total `SegmentDensity.entryBytes` of the ended segments.
   private(set) var entryBytes = 0
   private var lastEndedIndex: LogIndex = 0
-  private var startsInsideSegment = false
+  /// The first index of the log, if that is inside an ended segment.
+  private var innerStart: LogIndex?
+  /// The total `SegmentRecord.deadBytesMax`.
+  private var deadBytesMax = 0
   private var lastWriteTime: Duration?
   private var isIdle = false
   /// Whether anything has changed since the last search for segments to repack.
@@ -54,6 +59,7 @@ struct Repacker: ~Copyable {
       if oldValue.committed < min(limits.committed, lastEndedIndex)
         || limits.released < oldValue.released || limits.freeBytes > oldValue.freeBytes
         || limits.shrinksStart && !oldValue.shrinksStart
+        || limits.shrinksEnds && !oldValue.shrinksEnds
       {
         needsPlan = true
       }
@@ -64,7 +70,9 @@ struct Repacker: ~Copyable {
     (paddingBytesMax, idleDelay) = (options.paddingBytesMax, options.repackIdleDelay)
     let active = opened.active
     activePaddingBytes = SegmentDensity(from: active.record.firstIndex, to: active.end).paddingBytes
-    if opened.isClusterMember { (limits.committed, limits.shrinksStart) = (0, false) }
+    if opened.isClusterMember {
+      limits = Limits(committed: 0, shrinksStart: false, shrinksEnds: false)
+    }
     didCommit(opened.manifest)
   }
 
@@ -74,7 +82,10 @@ struct Repacker: ~Copyable {
   var isBusy: Bool { repack != nil || finished != nil }
   var hasWork: Bool { repack != nil || wantsPlan }
   var wantsPlan: Bool { needsPlan && mayGain && !isBusy }
-  private var mayGain: Bool { hasExcess || limits.shrinksStart && startsInsideSegment }
+  private var mayGain: Bool {
+    hasExcess || limits.shrinksStart && innerStart != nil
+      || limits.shrinksEnds && deadBytesMax > paddingBytesMax
+  }
   /// Whether a verified segment is waiting for its manifest edit.
   var hasReplacement: Bool { finished != nil }
 
@@ -87,15 +98,17 @@ struct Repacker: ~Copyable {
   mutating func didActivateSegment() { activePaddingBytes = 0 }
 
   mutating func didCommit(_ manifest: ManifestState) {
-    (endedPaddingBytes, entryBytes, needsPlan) = (0, 0, true)
+    (endedPaddingBytes, entryBytes, deadBytesMax, needsPlan) = (0, 0, 0, true)
     for segment in manifest.segments where manifest.needs(segment) {
       guard let density = segment.density else { continue }
       endedPaddingBytes += density.paddingBytes
       entryBytes += density.entryBytes
+      deadBytesMax += segment.deadBytesMax
     }
     lastEndedIndex = manifest.active?.previousIndex ?? 0
-    startsInsideSegment =
-      manifest.segments.count > 1 && manifest.segments[0].firstIndex < manifest.firstIndex
+    let first = manifest.segments.dropLast().first
+    let start = first?.firstIndex ?? .max < manifest.firstIndex ? manifest.firstIndex : nil
+    if exchange(&innerStart, with: start) != start, let first { excluded.remove(first.uid) }
   }
 
   /// The time at which the log becomes idle or failed repacks are retried, if that matters.
@@ -120,17 +133,20 @@ struct Repacker: ~Copyable {
 
   // MARK: Planning
 
-  /// Estimates the size of a segment's entries from `first` onward. Returns `nil` unless it has more
-  /// than twice the regular `segmentBytes`, and the earlier entries take about that size or more.
-  func shrunkBytes(
-    of segment: SegmentRecord, to end: SegmentEnd, from first: LogIndex, segmentBytes: Int
-  ) -> Int? {
-    guard end.offset / 2 > segmentBytes, segment.firstIndex < first, first <= end.index,
-      paddingBytesMax < .max, !excluded.contains(segment.uid)
-    else { return nil }
-    let share = Double(end.index + 1 - first) / Double(end.index + 1 - segment.firstIndex)
-    let bytes = Int(Double(end.offset) * share)
-    return end.offset - bytes >= segmentBytes ? bytes : nil
+  /// Returns the ended segments whose dead bytes may be worth a copy. Only that shows their amount.
+  ///
+  /// They are an oversized segment in which the log starts, and the segments that a truncation or a
+  /// crash has cut, once those may waste more than two regular segments.
+  func segmentsToShrink(_ manifest: ManifestState, segmentBytes: Int) -> [SegmentRecord] {
+    let shrinksEnds = limits.shrinksEnds && deadBytesMax > max(2 * segmentBytes, paddingBytesMax)
+    let shrinksStart = limits.shrinksStart && innerStart != nil && paddingBytesMax < .max
+    return manifest.segments.prefix(shrinksEnds ? .max : 1).filter {
+      guard let end = $0.end, end.index <= limits.committed, manifest.needs($0),
+        !excluded.contains($0.uid)
+      else { return false }
+      return shrinksEnds && $0.deadBytesMax > 0
+        || shrinksStart && $0.uid == manifest.segments[0].uid && end.offset / 2 > segmentBytes
+    }
   }
 
   /// Returns the adjacent segments to repack next, or `nil` if there are none.
@@ -144,20 +160,17 @@ struct Repacker: ~Copyable {
   {
     needsPlan = false
     let segments = manifest.segments
-    if limits.shrinksStart, let first = segments.first, let end = first.end,
-      first.seal != nil || first.hasDiscardedTail, end.index <= limits.committed,
-      let bytes = shrunkBytes(
-        of: first, to: end, from: manifest.firstIndex, segmentBytes: segmentBytes),
-      bytes + segmentBytes < limits.freeBytes
+    if let segment = segmentsToShrink(manifest, segmentBytes: segmentBytes).first(where: \.isFinal),
+      limits.freeBytes > 2 * segmentBytes
     {
-      return [first]
+      return [segment]
     }
     guard hasExcess else { return nil }
     // `nil` stands for a segment that must be left alone.
     var densities: [SegmentDensity?] = []
     for segment in segments {
       let isReady =
-        (segment.seal != nil || segment.hasDiscardedTail) && manifest.needs(segment)
+        segment.isFinal && manifest.needs(segment)
         && segment.end?.index ?? .max <= limits.committed && !excluded.contains(segment.uid)
       let isStaying = isIdle || segment.firstIndex > max(compacted, limits.released)
       densities.append(isReady && isStaying ? segment.density : nil)
@@ -202,7 +215,9 @@ struct Repacker: ~Copyable {
   mutating func didRun(succeeded: Bool, at now: Duration) -> Bool {
     let job = repack!
     switch job.outcome {
-    case nil where succeeded: return false
+    case nil
+    where succeeded && (job.bytes <= limits.freeBytes || job.sources.last!.density!.isSparse):
+      return false
     case .verified(let segment):
       repack = nil
       finished = SegmentReplacement(
@@ -231,4 +246,24 @@ struct Repacker: ~Copyable {
   }
 
   mutating func takeReplacement() -> SegmentReplacement? { finished.take() }
+}
+
+extension SegmentRecord {
+  /// Whether the file no longer changes.
+  var isFinal: Bool { seal != nil || hasDiscardedTail }
+
+  /// An upper bound on the space that truncated entries and a discarded tail take.
+  var deadBytesMax: Int {
+    guard let end else { return 0 }
+    let tail = hasDiscardedTail && seal == nil ? max(capacity - end.offset, 0) : 0
+    // Only a forged manifest reaches the limit, which keeps sums from overflowing.
+    return min(tail + (end.isTruncated(from: firstIndex) ? end.offset : 0), 1 << 40)
+  }
+}
+
+extension SegmentEnd {
+  /// Whether the file holds more entries than the segment, which starts at `firstIndex`.
+  func isTruncated(from firstIndex: LogIndex) -> Bool {
+    index + 1 - firstIndex < statistics.entryCount
+  }
 }
