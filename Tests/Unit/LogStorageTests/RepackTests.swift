@@ -72,6 +72,37 @@ import Testing
     }
   }
 
+  @Test func appendThatWaitsForARepackCompletesBeforeAClose() throws {
+    let log = try Log()
+    try log.append(23, bytes: 14_000)
+    _ = try log.fixture.engine.compact(through: 18)
+    _ = try log.fixture.engine.close()
+    try log.idle()
+    let fixture = try EngineFixture(on: log.fixture.disk, seed: 77) {
+      ($0.segmentBytes, $0.initialSegmentBytes) = (64 << 10, 64 << 10)
+      ($0.entryBytesMax, $0.bytesMax, $0.reserveBytes) = (1 << 20, 750 << 10, 0)
+    }
+    var random = SeededGenerator(seed: 1)
+    let payload = Bytes(random.bytes(300_000))
+    _ = try fixture.engine.append(payload.span, kind: .data, term: 0)
+    _ = try fixture.engine.close()
+    try fixture.runUntilIdle(at: .zero)
+    let (last, freed) = (fixture.engine.durableIndex, fixture.engine.repackedBytes)
+    #expect(last == 24 && freed > 0)
+  }
+
+  @Test func segmentsThatTruncationsHaveEmptiedAreDropped() throws {
+    let log = try Log()
+    try log.append(3)
+    for _ in 0..<200 {
+      try log.append(1, bytes: 14_000)
+      try log.truncate(after: 3)
+    }
+    try log.idle()
+    #expect(log.segments.count <= 3)
+    try log.expectEntries(in: log.view())
+  }
+
   @Test func smallFramesBetweenLargeOnesAreRepackedOnlyOnce() throws {
     let log = try Log()
     let large = Bytes(String(repeating: "x", count: 40_000))

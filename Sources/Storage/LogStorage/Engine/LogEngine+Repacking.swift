@@ -55,9 +55,11 @@ extension LogEngine {
 
   package var shrinksStart: Bool { repacker.limits.shrinksStart }
 
-  /// Whether the background lane of a standalone log is about to free such space.
+  /// Whether the background lane of a standalone log is about to free such space for a queued write.
   var isShrinking: Bool {
-    guard !isClusterMember, !isClosing else { return false }
+    // The writes that precede a close wait for it too.
+    if case .close? = queue.first { return false }
+    guard !isClusterMember, queue.first != nil else { return false }
     let segments = repacker.segmentsToShrink(manifest, segmentBytes: allocator.bytesMax)
     return segments.contains(where: \.isFinal) || !segments.isEmpty && sealer.hasWork
   }
@@ -75,7 +77,7 @@ extension LogEngine {
     let sources = repacker.plan(
       state, compacted: max(compactingThrough, state.previousIndex),
       segmentBytes: allocator.bytesMax)
-    guard let sources, !isClosing else { return nil }
+    guard let sources, !isClosing || isShrinking else { return nil }
     // Leave out the compacted entries, unless that would leave a gap after an earlier segment.
     let first = sources[0]
     let isAtStart = first.uid == state.segments[0].uid

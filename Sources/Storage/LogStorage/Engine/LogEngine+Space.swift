@@ -48,11 +48,19 @@ extension LogEngine {
   /// segment has ended. A large entry, a lowered quota or a crash can cause that.
   var rollFreesSpace: Bool {
     guard !isClusterMember else { return false }
+    if hasExcessOfEmptySegments { return true }
     let first = appender.record.firstIndex
     return appender.end.index < manifest.firstIndex
       ? manifest.segments.reduce(0) { $0 + $1.capacity } > allocator.bytesMax
       : appender.end.offset / 2 > allocator.bytesMax
-        && (first < manifest.firstIndex || appender.end.isTruncated(from: first))
+        && (first < manifest.firstIndex || appender.end.isTruncated(from: first)
+          || appender.density.isSparse)
+  }
+
+  /// Whether the ended segments of a standalone log that have no entries left waste too much space.
+  private var hasExcessOfEmptySegments: Bool {
+    let bytes = manifest.segments.reduce(0) { $0 + (manifest.needs($1) ? 0 : $1.capacity) }
+    return !isClusterMember && bytes > options.paddingBytesMax
   }
 
   /// Holds back `bytes` of disk space in a file, or releases that space if `bytes` is 0.
@@ -90,10 +98,13 @@ extension LogEngine {
     if !appender.isEmpty { appender.isEnding = true }
   }
 
-  /// Drops the segments whose entries were compacted before the segments ended.
+  /// Drops the segments whose entries were compacted before the segments ended, and an excess of
+  /// those that truncations have emptied.
   mutating func dropCompactedSegments() {
-    let first = manifest.firstIndex
-    let compacted = manifest.segments.dropLast().filter { $0.end!.index < first }
+    let (first, dropsEmpty) = (manifest.firstIndex, hasExcessOfEmptySegments)
+    let compacted = manifest.segments.dropLast().filter {
+      $0.end!.index < first || dropsEmpty && !manifest.needs($0)
+    }
     manifestWriter.drop(compacted)
   }
 }
