@@ -395,11 +395,12 @@ def test_cluster_without_inodes_says_so_and_serves_reads(network):
     network.wait_until_ready()
 
     # One node may have no room for the last entries that the other two commit. A write on that node
-    # then has an unknown outcome.
+    # then has an unknown outcome after a long wait, so use the leader.
     def rejects_writes():
+        leader = network.leader()
         with pytest.raises(redis.ResponseError) as error:
             for _ in range(5000):
-                network[1].call("SET", "new", os.urandom(30_000))
+                leader.call("SET", "new", os.urandom(30_000))
         return "MISCONF" in str(error.value)
 
     network.wait_until(rejects_writes, "a rejected write")
