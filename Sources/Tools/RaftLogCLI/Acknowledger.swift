@@ -19,7 +19,7 @@ struct Acknowledger {
 
   private struct PendingAppend: Sendable {
     let receipt: AppendReceipt
-    let bytes: Int
+    let sizes: [Int]
   }
 
   private let enqueued: AsyncStream<PendingAppend>.Continuation
@@ -30,19 +30,22 @@ struct Acknowledger {
     enqueued = continuation
     task = Task.detached {
       var summary = Summary()
-      for await next in stream {
+      for await next in stream where summary.failure == nil {
+        var indices = Range(next.receipt.indices)
         do throws(LogError) {
           try await log.waitUntilDurable(next.receipt)
         } catch {
           summary.failure = error
           input.stop()
-          break
+          // A request that spans batches can leave a prefix of its entries.
+          _ = try? await log.sync()
+          indices = indices.clamped(to: 0..<log.durableIndex + 1)
         }
-        summary.entries += next.receipt.indices.count
-        summary.bytes += next.bytes
+        summary.entries += indices.count
+        summary.bytes += next.sizes.prefix(indices.count).reduce(0, +)
         guard acks, summary.outputFailure == nil else { continue }
         do throws(OutputError) {
-          try Self.print(next.receipt.indices)
+          try Self.print(indices)
         } catch {
           summary.outputFailure = error
           input.stop()
@@ -52,14 +55,14 @@ struct Acknowledger {
     }
   }
 
-  private static func print(_ indices: ClosedRange<LogIndex>) throws(OutputError) {
+  private static func print(_ indices: Range<LogIndex>) throws(OutputError) {
     var output = Output.standard
     for index in indices { try output.line(index) }
     try output.flush()
   }
 
-  func add(_ receipt: AppendReceipt, bytes: Int) {
-    enqueued.yield(PendingAppend(receipt: receipt, bytes: bytes))
+  func add(_ receipt: AppendReceipt, sizes: [Int]) {
+    enqueued.yield(PendingAppend(receipt: receipt, sizes: sizes))
   }
 
   /// Blocks until all added entries are durable or the log fails.

@@ -55,7 +55,7 @@ struct AppendSession {
       try log.tryEnqueue(lines, expecting: expected)
       ?? blocking { try await log.enqueue(lines, expecting: expected) }
     self.expectedIndex = receipt.indices.upperBound + 1
-    acknowledger.add(receipt, bytes: lines.reduce(0) { $0 + $1.count })
+    acknowledger.add(receipt, sizes: lines.map(\.count))
   }
 
   // MARK: Shutdown

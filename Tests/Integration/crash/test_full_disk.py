@@ -58,6 +58,17 @@ def append_until_full(log, first):
     return last, writer
 
 
+def test_append_reports_every_line_that_it_stored(disk, scratch):
+    (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - 12 * MIB))
+    (scratch / "input").write_bytes(lines(1, 50_000))
+    log = Log(disk / "log")
+    command = f"raftlog append --data {log.path} --acks <input"
+    result = run("sh", "-c", command, status=Exit.NO_SPACE)
+    stored = check_entries(log, lines)
+    assert int(result.stdout.split()[-1]) == stored
+    assert f"{stored} entries" in result.stderr.replace(",", "")
+
+
 def test_log_survives_a_full_disk_and_resumes_when_space_is_freed(disk):
     log, ballast = Log(disk / "log"), disk / "ballast"
     ballast.write_bytes(bytes(20 * MIB))
