@@ -216,11 +216,9 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
     async throws(ReplicatedLogError)
   {
     try await request(name) { (runtime) throws(ReplicatedLogError) in
-      // A trim that removes nothing would only use up the space for those that do.
-      if case .trim(let index, _) = command,
-        try await runtime.appliedState(.local).retention?.removesEntries(before: index) == false,
-        try await runtime.appliedState(.linearizable).retention?.removesEntries(before: index)
-          == false,
+      // A command that changes nothing would only use up the space for those that do.
+      if try await runtime.appliedState(.local).retention?.isUnchanged(by: command) == true,
+        try await runtime.appliedState(.linearizable).retention?.isUnchanged(by: command) == true,
         fence == nil || fence == leadershipPublisher.current.term
       {
         return

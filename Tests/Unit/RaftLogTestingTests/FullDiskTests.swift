@@ -219,6 +219,21 @@ private struct IndexedBlobs: StateMachine {
     try await append(10, to: cluster)
   }
 
+  @Test func unchangedRetentionPolicyTakesNoSpace() async throws {
+    let cluster = try logs(nodes: 3)
+    let (log, other) = (cluster[try cluster.follower()], cluster[try cluster.leader()])
+    try await cluster.run {
+      try await log.setRetention(bytes: 150_000)
+      let index = try await log.append([1])
+      for _ in 0..<3 { try await log.setRetention(bytes: 150_000) }
+      #expect(try await log.append([2]) == index + 1)
+      // The follower has yet to apply this change.
+      try await other.setRetention()
+      try await log.setRetention(bytes: 150_000)
+      #expect(try await other.retention.bytes == 150_000)
+    }
+  }
+
   @Test func retentionKeepsTheLogWithinTheSmallerDisksOfFollowers() async throws {
     let cluster = try logs(nodes: 3)
     let leader = try cluster.leader()

@@ -42,8 +42,12 @@ package struct RetentionState: Hashable, Sendable {
     lastIndex = indices.upperBound
   }
 
-  package func removesEntries(before index: LogIndex) -> Bool {
-    min(index, lastIndex + 1) > startIndex
+  /// Returns whether a command would remove no entries and leave the limits as they are.
+  package func isUnchanged(by command: RetentionCommand) -> Bool {
+    guard case .trim(let index, _) = command else {
+      return command == .policy(bytes: bytes, age: age)
+    }
+    return min(index, lastIndex + 1) <= startIndex
   }
 
   package mutating func apply(_ command: RetentionCommand, at entryIndex: LogIndex) {
