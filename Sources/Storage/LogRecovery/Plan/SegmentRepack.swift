@@ -9,7 +9,8 @@ import SystemPackage
 /// the lane while one of its jobs is in flight, and to the engine otherwise.
 ///
 /// Invariants:
-/// - A source is copied only if all of its bytes are intact.
+/// - A source is copied only if all of its bytes are intact. If some of its entries have been
+///   deleted, that applies to the batches that remain.
 /// - No batch is split, so a proposal is still replicated atomically.
 /// - The result is `verified` only after it has been synced and read back from the device.
 package final class SegmentRepack: DiskTask, @unchecked Sendable {
@@ -122,6 +123,13 @@ package final class SegmentRepack: DiskTask, @unchecked Sendable {
       outcome = .noGain
       return nil
     }
+    // The digest also covers the deleted entries. `copyBatches` verifies the others.
+    if case .checkingSource = stage,
+      record.firstIndex < nextIndex || record.end!.isTruncated(from: record.firstIndex)
+    {
+      try require(footer.digest == seal.digest)
+      return footer.batches
+    }
     guard offset < footer.offset else {
       try require(digest == seal.digest && footer.digest == seal.digest)
       return footer.batches
@@ -199,5 +207,12 @@ package final class SegmentRepack: DiskTask, @unchecked Sendable {
 
   private func require(_ isIntact: Bool) throws {
     if !isIntact { throw FormatError(.inconsistent, "the segment is corrupt") }
+  }
+}
+
+extension SegmentEnd {
+  /// Whether the file holds more entries than the segment, which starts at `firstIndex`.
+  package func isTruncated(from firstIndex: LogIndex) -> Bool {
+    index + 1 - firstIndex < statistics.entryCount
   }
 }

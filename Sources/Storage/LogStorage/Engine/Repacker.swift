@@ -260,10 +260,3 @@ extension SegmentRecord {
     return min(tail + (end.isTruncated(from: firstIndex) ? end.offset : 0), 1 << 40)
   }
 }
-
-extension SegmentEnd {
-  /// Whether the file holds more entries than the segment, which starts at `firstIndex`.
-  func isTruncated(from firstIndex: LogIndex) -> Bool {
-    index + 1 - firstIndex < statistics.entryCount
-  }
-}
