@@ -213,8 +213,7 @@ public final class SegmentedLog: Sendable {
     // can be read from the manifest.
     var random = SplitMix64(seed: ~seed)
     var engine = LogEngine(plan.opened, options: options.engine, seed: random.next())
-    let capacity = min(Int(clamping: directory.freeBytes), SpaceBudget.unlimited) + engine.diskBytes
-    engine.limitSegments(toBytes: SpaceBudget.stepBytes(of: capacity, atLeast: 0))
+    engine.limitSegments(freeBytes: directory.freeBytes)
     let driver = LogDriver(
       engine: engine, directory: directory, lock: lock, reporter: reporter.queued())
     try driver.start()

@@ -10,7 +10,7 @@ import Testing
 final class EngineFixture {
   let disk: SimulatedDisk
   var engine: LogEngine
-  private var driver: SynchronousDriver
+  var driver: SynchronousDriver
 
   /// Recovers the log on `disk`, or creates a log if the disk is empty.
   ///

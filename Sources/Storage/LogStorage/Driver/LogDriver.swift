@@ -303,24 +303,19 @@ final class LogDriver: Sendable {
   /// Refuses a new segment that would take the space of a recovery or of the next snapshot. Without
   /// those, nothing could be trimmed.
   private func checkSpace(for job: DiskJob) -> StepFailure? {
-    guard case .create(let name, let bytes)? = job.steps.first,
-      DirectoryEvidence.FileNames.isPreallocated(name), lacksSpace(adding: bytes)
-    else { return nil }
+    let required = state.withLock { $0.engine.requiredBytes(for: job, snapshot: $0.snapshot) }
+    guard required > 0, freeBytes < required, let name = job.steps[0].fileName else { return nil }
     var error = StorageError(.allocate, path: "\(path)/\(name)", errno: .noSpace)
     error.isSpaceReserved = state.withLock { $0.snapshot != nil }
     return StepFailure(step: job.steps[0], error: error)
   }
 
-  /// Applies the same rule to a segment that recovery has left active. Otherwise each crash would
-  /// provide another one.
   func checkActiveSegment() {
-    if lacksSpace(adding: 0) { state.withLock { $0.engine.appender.refusesEntries = true } }
+    let freeBytes = freeBytes
+    state.withLock { $0.engine.checkActiveSegment(freeBytes: freeBytes, snapshot: $0.snapshot) }
   }
 
-  private func lacksSpace(adding bytes: Int) -> Bool {
-    let required = state.withLock { $0.engine.requiredBytes(adding: bytes, snapshot: $0.snapshot) }
-    return required > bytes && (try? directory().freeBytes) ?? .max < required
-  }
+  private var freeBytes: UInt64 { (try? directory().freeBytes) ?? .max }
 
   private func poison(afterDeletion error: StorageError) {
     let message =

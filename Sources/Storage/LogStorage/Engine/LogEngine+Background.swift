@@ -100,7 +100,8 @@ extension LogEngine {
   /// Whether the reserve is missing and can be created now.
   var shouldCreateReserve: Bool {
     reserve.needsCreation && !isClosing
-      && !allocator.hasRequest && reserve.bytes <= remainingQuota
+      && !allocator.hasRequest
+      && (reserve.bytes <= remainingQuota || reserve.isOwedSpace && isClusterMember)
   }
 
   // MARK: Completion
@@ -109,6 +110,7 @@ extension LogEngine {
     switch work {
     case .preallocate(let segment):
       allocator.didPreallocate(segment)
+      if allocator.exemptBytes == 0 { reserve.restoreSize() }
     case .seal(let uid, let seal):
       if sealer.didWriteFooter(of: uid) {
         manifestWriter.recordSeal(seal, of: uid)
@@ -159,11 +161,15 @@ extension LogEngine {
     case .preallocate(let segment):
       cleaner.delete(temporaryFile: segment.name)
       // Requests fail only if the writer is blocked on this file, and cannot try a smaller one.
-      if !allocator.shrink(), allocator.isAwaited { failQueuedWrites(cause, []) }
+      if !allocator.shrink(), allocator.isAwaited {
+        // A node has its headroom for deletions.
+        let usesReserve = allocator.exemptBytes > 0 && reserve.exists && !isClusterMember
+        if usesReserve { reserve.requestRelease() } else { failQueuedWrites(cause, []) }
+      }
       allocator.didFailToPreallocate()
     case .createReserve:
       cleaner.delete(temporaryFile: SpaceReserve.fileName)
-      reserve.didFailToCreate()
+      reserve.didRunOutOfSpace()
     case .createHeadroom:
       cleaner.delete(temporaryFile: Headroom.fileName)
       headroom.didFailToCreate()

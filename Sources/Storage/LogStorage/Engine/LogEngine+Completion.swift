@@ -136,6 +136,7 @@ extension LogEngine {
   mutating func commitManifest(_ update: ManifestUpdate) {
     let dropped = manifestWriter.commit(update)
     cleaner.delete(segments: dropped)
+    reserve.didCommitEdit()
     sealer.didCommit(update.state)
     repacker.didCommit(update.state)
     syncCount += 2

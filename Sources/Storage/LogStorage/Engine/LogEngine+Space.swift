@@ -1,4 +1,6 @@
 package import LogFormat
+package import LogIO
+import LogRecovery
 
 // Lets a cluster node control how much space the log occupies beyond its entries.
 extension LogEngine {
@@ -25,12 +27,36 @@ extension LogEngine {
     return queue.pendingBytes + write.bytes.count
   }
 
+  /// Sizes the segments of a standalone log for its disk.
+  package mutating func limitSegments(freeBytes: UInt64) {
+    let capacity = min(Int(clamping: freeBytes), SpaceBudget.unlimited) + diskBytes
+    limitSegments(toBytes: SpaceBudget.stepBytes(of: capacity, atLeast: 0))
+  }
+
+  /// Applies `requiredBytes` to the segment that recovery has left active. Otherwise each crash would
+  /// provide another one.
+  package mutating func checkActiveSegment(
+    freeBytes: UInt64, snapshot: (index: LogIndex, bytes: Int)?
+  ) {
+    if freeBytes < requiredBytes(adding: 0, snapshot: snapshot) { appender.refusesEntries = true }
+  }
+
+  /// Returns the free space without which the driver of a standalone log must fail `job`.
+  package func requiredBytes(for job: DiskJob, snapshot: (index: LogIndex, bytes: Int)?) -> Int {
+    guard case .create(let name, let bytes)? = job.steps.first,
+      DirectoryEvidence.FileNames.isPreallocated(name)
+    else { return 0 }
+    return requiredBytes(adding: bytes, snapshot: snapshot)
+  }
+
   /// Returns the free space that a standalone log needs in order to fill its active segment and a
   /// new one of `segmentBytes`.
   ///
   /// It must still be able to truncate, to recover from a crash, and to save the successor of
   /// `snapshot`. As on a node, the state is assumed to grow by no more than the entries.
-  func requiredBytes(adding segmentBytes: Int, snapshot: (index: LogIndex, bytes: Int)?) -> Int {
+  private func requiredBytes(adding segmentBytes: Int, snapshot: (index: LogIndex, bytes: Int)?)
+    -> Int
+  {
     if segmentBytes > 0, segmentBytes <= allocator.exemptBytes { return 0 }
     // Recovery may copy all that is written to one segment.
     let (rest, initial) = (
@@ -38,7 +64,7 @@ extension LogEngine {
     )
     let copy = reserve.bytes > 0 ? max(segmentBytes, rest, initial) + initial : 0
     let truncation = min(segmentBytes, 8 * EngineOptions.segmentBytesMin)
-    let recovery = max(copy - (reserve.exists ? reserve.bytes : 0), truncation)
+    let recovery = max(copy - (reserve.exists ? reserve.fileBytes : 0), truncation)
     guard let (index, snapshotBytes) = snapshot else { return segmentBytes + recovery }
     let written = max(index, firstIndex - 1) < writtenIndex ? bytes(after: index) : 0
     return segmentBytes + recovery + snapshotBytes + written + rest + segmentBytes

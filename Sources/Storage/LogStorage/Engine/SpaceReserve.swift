@@ -5,8 +5,9 @@ import LogRecovery
 /// Manages a file that holds back disk space, so that recovery and compaction can run on a full
 /// disk.
 ///
-/// The background lane creates the file. If a manifest rewrite runs out of space, the writer lane
-/// deletes the file and retries, because a rewrite must not be abandoned halfway.
+/// The background lane creates the file. If a manifest rewrite or a deletion runs out of space, the
+/// writer lane deletes the file and retries. The reserve then takes back what is left, before
+/// another process does.
 struct SpaceReserve: ~Copyable {
   private enum State {
     case missing
@@ -15,12 +16,18 @@ struct SpaceReserve: ~Copyable {
     case held
     /// The file still exists, and the writer must delete it before continuing.
     case releasing
+    /// The file is deleted, and its space belongs to the next manifest edit.
+    case lent
   }
 
   static var fileName: String { DirectoryEvidence.FileNames.reserve }
 
   /// The configured size. Zero disables the reserve.
   let bytes: Int
+  /// The size of the file, or of the next attempt to create it.
+  private(set) var fileBytes: Int
+  /// Whether the file has not had its configured size since it was released.
+  private(set) var isOwedSpace = false
   private var state: State
 
   /// Initializes the state from the reserve file that recovery found, if any.
@@ -30,7 +37,7 @@ struct SpaceReserve: ~Copyable {
   ///   - existingBytes: The size of the file that recovery found. A file of a different size is
   ///     incomplete or was created with other options, so it is recreated.
   init(bytes: Int, existingBytes: Int?) {
-    self.bytes = bytes
+    (self.bytes, fileBytes) = (bytes, bytes)
     state = existingBytes == bytes ? .held : .missing
   }
 
@@ -46,13 +53,23 @@ struct SpaceReserve: ~Copyable {
     let name = Self.fileName
     return BackgroundTask(
       work: .createReserve,
-      steps: [.create(name, zeros: bytes), .sync(name), .close(name), .syncDirectory(nil)])
+      steps: [.create(name, zeros: fileBytes), .sync(name), .close(name), .syncDirectory(nil)])
   }
 
-  mutating func didCreate() { state = .held }
+  mutating func didCreate() { (state, isOwedSpace) = (.held, fileBytes < bytes) }
 
   /// Stops attempts to create the file until `resume()`.
-  mutating func didFailToCreate() { state = .suspended }
+  mutating func didFailToCreate() { (state, fileBytes, isOwedSpace) = (.suspended, bytes, false) }
+
+  mutating func didRunOutOfSpace() {
+    fileBytes = fileBytes / Layout.page * 7 / 8 * Layout.page
+    if !isOwedSpace || fileBytes == 0 { didFailToCreate() }
+  }
+
+  /// Recreates a reduced file, once the disk has room for new entries again.
+  mutating func restoreSize() {
+    if state == .held, isOwedSpace { (state, fileBytes) = (.missing, bytes) }
+  }
 
   /// Allows another attempt to create the file, after disk space was freed.
   mutating func resume() {
@@ -72,5 +89,9 @@ struct SpaceReserve: ~Copyable {
     [.remove(Self.fileName), .remove(ManifestHeader.temporaryName), .syncDirectory(nil)]
   }
 
-  mutating func didRelease() { state = .missing }
+  mutating func didRelease() { (state, isOwedSpace) = (.lent, true) }
+
+  mutating func didCommitEdit() {
+    if state == .lent { state = .missing }
+  }
 }

@@ -43,7 +43,7 @@ indirect enum WriterWork {
   case rewriteVotes
   /// Records a clean shutdown.
   case close(ManifestUpdate, Ticket)
-  /// Deletes the reserve so that a manifest rewrite can finish.
+  /// Deletes the reserve so that a manifest rewrite or a deletion can finish.
   case releaseReserve
 }
 
