@@ -115,6 +115,24 @@ extension SimulatedDisk {
     #expect(try fixture.disk.size(of: "reserve") == nil)
   }
 
+  @Test func manifestRewriteWaitsForAReserveThatIsBeingCreated() throws {
+    let fixture = try EngineFixture {
+      ($0.reserveBytes, $0.manifestPreallocationBytes) = (64 << 10, 0)
+    }
+    let next = fixture.engine.nextJob(.background, now: .zero)
+    let creation = try #require(next)
+    try fixture.run(creation.steps, .background)
+    fixture.disk.capacity = try fixture.disk.usedBytes
+    var driver = SynchronousDriver(directory: fixture.disk, onFailure: .reportToEngine)
+    var ticket = try fixture.engine.append([Bytes](repeating: [], count: 200)).ticket
+    try driver.run(&fixture.engine, untilDurable: ticket)
+    for index in 1...200 { ticket = try fixture.engine.compact(through: LogIndex(index)) }
+    while try driver.runNextJob(of: &fixture.engine) {}
+    #expect(fixture.engine.durableTicket < ticket)
+    fixture.engine.completed(creation.id, nil, now: .zero)
+    try driver.run(&fixture.engine, untilDurable: ticket)
+  }
+
   @Test func recoveryWithoutReserveThrowsDiskFull() throws {
     let fixture = try makeUnclosedLog(reserve: 0)
     let disk = try JournaledDisk(fixture.disk, free: Self.segmentBytes / 2)

@@ -21,6 +21,8 @@ private final class SpaceHistory {
   private var random: SeededGenerator
   private let (limit, isQuota): (Int, Bool)
   private let noise: Bytes
+  /// Some manifests are larger than the reserve, as they are with thousands of segments.
+  private let manifestBytes: Int
   private var isEnlarged = false
   private var disk = SimulatedDisk()
   private var fixture: EngineFixture!
@@ -31,6 +33,7 @@ private final class SpaceHistory {
   init(seed: UInt64) throws {
     random = SeededGenerator(seed: seed)
     (limit, isQuota) = ((32 + random.below(33)) * Self.step, random.below(2) == 0)
+    manifestBytes = seed % 10 == 3 ? 3 * Self.step : 2048
     noise = Bytes(random.bytes(4 * Self.step))
     isEnlarged = isQuota && random.below(2) == 0
     try open()
@@ -72,7 +75,7 @@ private final class SpaceHistory {
     fixture = try EngineFixture(on: disk, seed: random.next() / 2) {
       ($0.segmentBytes, $0.initialSegmentBytes) = (64 * Self.step, Self.step)
       ($0.reserveBytes, $0.paddingBytesMax) = (2 * Self.step, 4 * Self.step)
-      ($0.batchBytesMax, $0.manifestPreallocationBytes) = (Self.step, 2048)
+      ($0.batchBytesMax, $0.manifestPreallocationBytes) = (Self.step, manifestBytes)
       $0.bytesMax = isQuota && !isEnlarged ? limit : nil
     }
     fixture.engine.limitSegments(freeBytes: disk.freeBytes)
@@ -156,7 +159,7 @@ private final class SpaceHistory {
   }
 
   private func trimWhileOthersTakeTheSpace() throws {
-    guard !isQuota, payloads.count > 150 else { return }
+    guard !isQuota, manifestBytes < Self.step, payloads.count > 150 else { return }
     idle()
     guard try disk.list().contains(where: { $0.name == "reserve" }) else { return }
     trace.append("others take the space")
@@ -173,7 +176,7 @@ private final class SpaceHistory {
   private func checkProgress() throws {
     if isEnlarged { try reopen(isEnlarged: false) }
     // An entry can take half as much again, and the margin is 14 steps.
-    var room = limit - 14 * Self.step
+    var room = limit - 14 * Self.step - manifestBytes / Self.step * 4 * Self.step
     let atStart = random.below(2) == 0
     let kept = (atStart ? payloads.reversed() : payloads).prefix {
       room -= ($0.count + 24) * 3 / 2

@@ -15,6 +15,7 @@ extension LogEngine {
     if let task = watermarkWriter.nextTask(manifestEdit: manifestWriter.editNumber) { return task }
     // Deletions free space for the jobs below.
     if let task = cleaner.nextTask() { return task }
+    guard interruptedRewrite == nil else { return nil }
     if let task = allocator.nextTask() { return task }
     if let task = sealer.nextTask(group: group) { return task }
     if let replacement = pendingReplacement, case .writing = replacement.stage {

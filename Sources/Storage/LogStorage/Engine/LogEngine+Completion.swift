@@ -136,6 +136,7 @@ extension LogEngine {
   mutating func commitManifest(_ update: ManifestUpdate) {
     let dropped = manifestWriter.commit(update)
     cleaner.delete(segments: dropped)
+    interruptedRewrite = nil
     reserve.didCommitEdit()
     sealer.didCommit(update.state)
     repacker.didCommit(update.state)
@@ -203,11 +204,11 @@ extension LogEngine {
       poison(cause)
       return
     }
-    if step.fileName == ManifestHeader.temporaryName, work.update != nil, reserve.exists {
-      // A manifest rewrite ran out of space. It may already have replaced one of the two manifest
-      // files, so it cannot be abandoned. Delete the reserve to free space, and then retry.
-      interruptedWork = work
-      reserve.requestRelease()
+    if step.fileName == ManifestHeader.temporaryName, work.update != nil, reserve.bytes > 0,
+      interruptedRewrite == nil
+    {
+      interruptedRewrite = .waiting(work)
+      if let file = repacker.cancel() { cleaner.delete(temporaryFile: file) }
       return
     }
     switch work {

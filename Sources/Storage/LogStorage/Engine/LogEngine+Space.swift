@@ -58,11 +58,12 @@ extension LogEngine {
     -> Int
   {
     if segmentBytes > 0, segmentBytes <= allocator.exemptBytes { return 0 }
-    // Recovery may copy all that is written to one segment.
+    // Recovery may copy all that is written to one segment, and it rewrites the manifests.
     let (rest, initial) = (
       allocator.isAwaited ? 0 : appender.bytesFree, options.initialSegmentBytes
     )
-    let copy = reserve.bytes > 0 ? max(segmentBytes, rest, initial) + initial : 0
+    let copy =
+      reserve.bytes > 0 ? max(segmentBytes, rest, initial) + initial + manifestWriter.diskBytes : 0
     let truncation = min(segmentBytes, 8 * EngineOptions.segmentBytesMin)
     let recovery = max(copy - (reserve.exists ? reserve.fileBytes : 0), truncation)
     guard let (index, snapshotBytes) = snapshot else { return segmentBytes + recovery }

@@ -13,11 +13,13 @@ extension LogEngine {
       self.erasure = nil
       return eraseJob(erasure.tickets, erasure.cause, frameOffsets: erasure.frameOffsets)
     }
-    if reserve.needsRelease { return start(.releaseReserve, reserve.releaseSteps) }
-    if let work = interruptedWork {
-      interruptedWork = nil
-      return start(work, work.update?.steps ?? [])
+    if case .waiting(let work)? = interruptedRewrite {
+      guard background.isIdle, !cleaner.hasWork else { return nil }
+      interruptedRewrite = .retrying(work)
+      reserve.requestRelease()
     }
+    if reserve.needsRelease { return start(.releaseReserve, reserve.releaseSteps) }
+    if case .retrying(let work)? = interruptedRewrite { return start(work, work.update!.steps) }
     if let job = flushManifestJob() { return job }
     if hardStateStore.needsRewrite { return rewriteVotesJob() }
     // Check the sync deadline before the queue, which may never drain under sustained load.

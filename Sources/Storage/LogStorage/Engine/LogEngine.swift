@@ -82,9 +82,7 @@ package struct LogEngine: ~Copyable {
   var writer = WriterState.idle
   /// A write that ran out of space. Its frames must be erased before its failure is reported.
   var erasure: (tickets: ClosedRange<Ticket>, cause: LogError, frameOffsets: [Int])?
-  /// A job that ran out of disk space while rewriting the manifest. The engine deletes the reserve
-  /// and then retries the rewrite.
-  var interruptedWork: WriterWork?
+  var interruptedRewrite: InterruptedRewrite?
   var background = BackgroundState.idle
   /// The rebuilt segment that will replace a corrupt one, or a repacked one during its edit.
   var pendingReplacement: SegmentReplacement?
@@ -567,13 +565,15 @@ package struct LogEngine: ~Copyable {
     guard poison == nil else { return false }
     switch lane {
     case .writer:
-      return !queue.isEmpty || needsManifestEdit || erasure != nil || interruptedWork != nil
+      return !queue.isEmpty || needsManifestEdit || erasure != nil || interruptedRewrite != nil
         || reserve.needsRelease || hardStateStore.needsRewrite
         || appender.isEnding && allocator.preallocated != nil
         || isFillDue && appender.nextFill(options) != nil
     case .background:
       guard background.isIdle else { return false }
-      return cleaner.hasWork || allocator.hasRequest || sealer.hasWork || watermarkWriter.isDue
+      if cleaner.hasWork || watermarkWriter.isDue { return true }
+      guard interruptedRewrite == nil else { return false }
+      return allocator.hasRequest || sealer.hasWork
         || (shouldCreateReserve || repacker.hasWork) && !isClosed
     }
   }
@@ -584,7 +584,7 @@ package struct LogEngine: ~Copyable {
   /// The value is `nil` if none of these is scheduled, if a writer job is in flight, or if the log
   /// is closed or poisoned.
   package var deadline: Duration? {
-    guard poison == nil, case .idle = writer else { return nil }
+    guard poison == nil, case .idle = writer, interruptedRewrite == nil else { return nil }
     // Ignore the marker deadline unless the queue is empty, because no marker is written while
     // requests are queued. Otherwise, while a request is blocked on the background lane, the driver
     // would keep seeing an expired deadline and poll in a busy loop.

@@ -78,7 +78,7 @@ struct SpaceReserve: ~Copyable {
 
   // MARK: Release
 
-  /// Schedules the deletion of the file, which must exist.
+  /// Schedules the deletion of the file. It must not be in the middle of its creation.
   mutating func requestRelease() { state = .releasing }
 
   /// The steps that delete the reserve and the temporary file of the failed manifest rewrite.

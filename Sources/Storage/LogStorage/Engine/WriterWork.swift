@@ -69,3 +69,12 @@ extension WriterWork {
     }
   }
 }
+
+/// A manifest rewrite that ran out of space. It may have replaced one of the two files, so it cannot
+/// be abandoned. The background lane allocates nothing until it has finished.
+enum InterruptedRewrite {
+  /// The background lane has yet to finish its job and its deletions.
+  case waiting(WriterWork)
+  /// The writer deletes the reserve, and tries once more.
+  case retrying(WriterWork)
+}
