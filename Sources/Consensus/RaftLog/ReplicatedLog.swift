@@ -17,6 +17,8 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   private let codec: LogCodec<Value>
   /// A start of the retained range and the first application entry at or after it.
   private let knownStart = Mutex<ClosedRange<LogIndex>>(0...0)
+  /// The last call of `setRetention`, and whether it has succeeded.
+  private let lastPolicy = Mutex<(command: RetentionCommand, isSet: Bool)?>(nil)
 
   /// Creates a log of values that `codec` serializes. It has no effect until it is run.
   public init(codec: LogCodec<Value>, configuration: NodeConfiguration) {
@@ -175,7 +177,7 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   ///   - fence: If set, the trim is rejected unless this is the current term.
   /// - Throws: The errors of `append`.
   public func trim(before index: LogIndex, fence: Term? = nil) async throws(ReplicatedLogError) {
-    try await perform("trim", .trim(before: index, policyIndex: 0), fence: fence)
+    try await perform("trim", .trim(before: index, policyIndex: 0), fence: fence, maySkip: true)
   }
 
   /// Replaces the cluster's retention policy. By default, the log keeps every entry.
@@ -200,8 +202,14 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
           + "\(age, default: "nil")); pass nil for no limit")
     }
     let milliseconds = age.map { max(1, UInt64(clamping: $0.attoseconds / 1_000_000_000_000_000)) }
-    try await perform(
-      "setRetention", .policy(bytes: UInt64(bytes ?? 0), age: milliseconds ?? 0), fence: nil)
+    let command = RetentionCommand.policy(bytes: UInt64(bytes ?? 0), age: milliseconds ?? 0)
+    // Only an entry can override a policy whose outcome is unknown.
+    let isRepeated = lastPolicy.withLock {
+      if $0?.command != command { $0 = (command, false) }
+      return $0!.isSet
+    }
+    try await perform("setRetention", command, fence: nil, maySkip: isRepeated)
+    lastPolicy.withLock { if $0?.command == command { $0!.isSet = true } }
   }
 
   /// The cluster's retention policy. This is a linearizable read.
@@ -212,12 +220,13 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   }
 
   /// Appends a command and waits until this node has applied it.
-  private func perform(_ name: String, _ command: RetentionCommand, fence: Term?)
+  private func perform(_ name: String, _ command: RetentionCommand, fence: Term?, maySkip: Bool)
     async throws(ReplicatedLogError)
   {
     try await request(name) { (runtime) throws(ReplicatedLogError) in
       // A command that changes nothing would only use up the space for those that do.
-      if try await runtime.appliedState(.local).retention?.isUnchanged(by: command) == true,
+      if maySkip,
+        try await runtime.appliedState(.local).retention?.isUnchanged(by: command) == true,
         try await runtime.appliedState(.linearizable).retention?.isUnchanged(by: command) == true,
         fence == nil || fence == leadershipPublisher.current.term
       {
