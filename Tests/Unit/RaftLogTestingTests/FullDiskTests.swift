@@ -234,6 +234,33 @@ private struct IndexedBlobs: StateMachine {
     }
   }
 
+  @Test func retentionPolicyOverridesOneThatIsStillInFlight() async throws {
+    let cluster = try logs(nodes: 1)
+    try await cluster.run { try await cluster[1].setRetention() }
+    cluster.setWriteDelay(.milliseconds(40), of: 1)
+    try await cluster.run {
+      async let first: Void = cluster[1].setRetention(bytes: 1)
+      try await cluster.sleep(for: .milliseconds(5))
+      try await cluster[1].setRetention()
+      try await first
+      #expect(try await cluster[1].retention.bytes == nil)
+    }
+  }
+
+  @Test func membershipChangeCannotDependOnAVoterWithoutSpace() async throws {
+    let cluster = try logs(nodes: 3)
+    cluster[diskOf: 3].capacity = Self.capacity
+    let leader = try cluster.leader()
+    if leader != 1 { try await cluster.run { try await cluster[leader].transferLeadership(to: 1) } }
+    try await append(100, to: cluster)
+    let error = await #expect(throws: ReplicatedLogError.self) {
+      try await cluster.run { try await cluster[1].remove(2) }
+    }
+    #expect(error?.description.contains("voter IDs: 3") == true)
+    _ = try await cluster.run { try await cluster[1].remove(3) }
+    try await append(1, to: cluster)
+  }
+
   @Test func retentionKeepsTheLogWithinTheSmallerDisksOfFollowers() async throws {
     let cluster = try logs(nodes: 3)
     let leader = try cluster.leader()

@@ -29,7 +29,8 @@ extension Leader {
   }
 
   /// Throws if `checkQuorum` is enabled and the leader has had no contact with a quorum of `next`
-  /// within the last election timeout. Returns `false` if a new leader cannot tell yet.
+  /// within the last election timeout. Returns `false` if a new leader cannot tell yet. A voter that
+  /// has no space for the committed entries does not count.
   ///
   /// A configuration takes effect when it is appended. Without a reachable quorum it could be
   /// neither committed nor reverted, and a working cluster would lose its leader.
@@ -38,8 +39,10 @@ extension Leader {
   ) throws(ConfigurationError) -> Bool {
     guard server.options.checkQuorum else { return true }
     // New members have no `Progress` yet and are assumed to be reachable.
-    let unreachable = peers.filter { next.quorum.contains($0.id) && !isResponsive($0, server) }
-      .map(\.id)
+    let unreachable = peers.filter {
+      let isStuck = $0.space.report.isExhausted && $0.match < server.log.commit
+      return next.quorum.contains($0.id) && (isStuck || !isResponsive($0, server))
+    }.map(\.id)
     guard next.quorum.voteResult({ !unreachable.contains($0) }) != .won else {
       // A peer that has never replied counts as responsive for one election timeout.
       let silent = unreachable + peers.filter { $0.epoch.boot == nil }.map(\.id)
@@ -49,7 +52,7 @@ extension Leader {
     throw ConfigurationError(
       .quorumUnreachable,
       "the new configuration would have no reachable quorum (unreachable voter IDs: \(names)); "
-        + "start or replace those nodes first"
+        + "start or replace those nodes first, or add space if their disks are full"
     )
   }
 

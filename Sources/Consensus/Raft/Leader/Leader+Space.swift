@@ -64,7 +64,7 @@ extension Leader {
 
   /// Returns whether every reachable quorum has a member with no space left for the last entries.
   func isQuorumOutOfSpace(_ server: borrowing ServerState) -> Bool {
-    !hasQuorum(server) { !$0.isFull || $0.freeBytes > 0 } && hasQuorum(server) { _ in true }
+    !hasQuorum(server) { !$0.isExhausted } && hasQuorum(server) { _ in true }
   }
 
   /// Returns whether the reachable voters whose reports satisfy `condition` form a quorum.
@@ -95,4 +95,9 @@ extension Leader {
         && isResponsive($0, server)
     }?.id
   }
+}
+
+extension SpaceReport {
+  /// Whether the member may be unable to store another entry.
+  var isExhausted: Bool { isFull && freeBytes <= 0 }
 }
