@@ -168,16 +168,10 @@ public struct Restore: Sendable {
         return try archive.decoding(base) { try state.next() }
       }
     }
-    // Without room for its next snapshot, a node could never compact the restored entries.
-    let needed = base.size + options.reserveBytes + 2 * options.initialSegmentBytes
-    if catalog.history.isCluster, case let free = directory.freeBytes, free < needed {
-      let alternative = ", or restore the snapshot at index \(base.last.index)"
-      throw LogError(
-        .diskFull,
-        "the restored node would have \(free) bytes free, and needs \(needed) for its next "
-          + "snapshot; add space"
-          + ((1..<max(index, 1)).contains(base.last.index) ? alternative : ""))
-    }
+    let hasEarlierBase = (1..<max(index, 1)).contains(base.last.index)
+    try log.requireSpace(
+      snapshotBytes: base.size,
+      alternative: hasEarlierBase ? ", or restore the snapshot at index \(base.last.index)" : "")
     return log.group
   }
 }

@@ -41,13 +41,19 @@ def fill(node, commands):
     pytest.fail("the node never rejected a write")
 
 
+def call_each(node, commands):
+    """Sends commands one at a time on one connection, and returns their replies."""
+    replies = []
+    with node.connection() as connection:
+        for command in commands:
+            connection.send_command(*command)
+            replies.append(connection.read_response())
+    return replies
+
+
 def transact(node, *lines):
     """Returns the reply to the `EXEC` of some commands."""
-    with node.connection() as connection:
-        for line in "MULTI", *lines, "EXEC":
-            connection.send_command(*line.split())
-            reply = connection.read_response()
-    return reply
+    return call_each(node, map(str.split, ("MULTI", *lines, "EXEC")))[-1]
 
 
 def shared_event():
@@ -159,6 +165,20 @@ def test_restore_fails_without_room_for_the_next_snapshot(network):
     assert "for its next snapshot" in raftlog(*restore, status=Exit.NO_SPACE).stderr
     (node.volume / "ballast").unlink()
     raftlog(*restore)
+
+
+def test_quorum_recovery_fails_without_room_for_the_cleaner(network):
+    network.create(1, volume_bytes=48 * MIB)
+    node = network.start(size=1)[1]
+    for _ in range(150):
+        node.call("XADD", "s", "*", "v", os.urandom(200_000))
+    node.stop()
+    shutil.move(node.log.path, "old")
+    (node.volume / "ballast").write_bytes(bytes(16 * MIB))
+    recover = "recover-quorum", "--data", "old", "--into", node.log
+    assert "to move records" in raftlog(*recover, status=Exit.NO_SPACE).stderr
+    (node.volume / "ballast").unlink()
+    raftlog(*recover)
 
 
 def number():
@@ -473,8 +493,7 @@ def test_padding_between_compressed_records_is_not_live_data(cluster):
 
     fill(node, events)
     node.call("XTRIM", "last", "MAXLEN", node.call("XLEN", "last") - 1000)
-    for _ in range(20_000):
-        assert node.call("DEL", os.urandom(16).hex()) == 0
+    assert set(call_each(node, (("DEL", os.urandom(16).hex()) for _ in range(20_000)))) == {0}
     wait_for_space(node)
 
 
@@ -717,8 +736,7 @@ def test_follower_repacks_the_retained_entries_that_follow_a_snapshot(network, q
     follower = next(node for node in network if node is not leader)
     follower.stop()
     delete_nothing(leader, 40 * MIB)
-    for _ in range(9000):
-        leader.call("XADD", "s", "*", "v", "tiny")
+    call_each(leader, [("XADD", "s", "*", "v", "tiny")] * 9000)
     leader.call("RAFT", "SNAPSHOT")
     follower.start()
     leader.call("XADD", "s", "*", "v", "last")

@@ -17,6 +17,7 @@ package struct NewLog: ~Copyable {
   private let boundary: LogPosition
   private let member: Member?
   private let term: Term
+  private let reserveBytes: Int
   private var random: SplitMix64
   private var engine: LogEngine
   private var driver: SynchronousDriver
@@ -49,7 +50,7 @@ package struct NewLog: ~Copyable {
   ) throws(LogError) {
     var (random, options) = (SplitMix64(seed: seed), options)
     // The first open creates the reserve. Until then, preallocation may need its space.
-    options.reserveBytes = 0
+    let reserveBytes = exchange(&options.reserveBytes, with: 0)
     let incarnation = UID(using: &random)
     let group = UID(inheritingFrom: ancestor.group, through: ancestor.lastIndex, by: incarnation)
     let plan = try LogOpener.open(
@@ -70,6 +71,7 @@ package struct NewLog: ~Copyable {
     if node == nil, time != nil { _ = try engine.recordSnapshot() }
     self.directory = directory
     self.boundary = boundary
+    self.reserveBytes = reserveBytes
     self.time = time ?? .epoch
     encoder = BatchMerger(group: group)
     self.random = random
@@ -140,6 +142,19 @@ package struct NewLog: ~Copyable {
       writer.finish() + [
         .rename(SnapshotWriter.temporaryFileName, to: name.description), .syncDirectory(nil),
       ])
+  }
+
+  /// Throws if a node on this disk could never reclaim the space of the copied entries.
+  package func requireSpace(snapshotBytes: Int, alternative: String = "") throws(LogError) {
+    let free = min(Int(clamping: directory.freeBytes), SpaceBudget.unlimited)
+    let step = SpaceBudget.stepBytes(of: free + engine.diskBytes + snapshotBytes, atLeast: 0)
+    let needed =
+      snapshotBytes + reserveBytes + 5 * max(step, engine.options.initialSegmentBytes) / 2
+    guard member != nil, free < needed else { return }
+    throw LogError(
+      .diskFull,
+      "the new node would have \(free) bytes free, and needs \(needed) for its next snapshot and "
+        + "to move records; add space" + alternative)
   }
 }
 

@@ -276,6 +276,7 @@ package struct QuorumRecovery: Sendable {
           try state.next()
         }
       }
+      try log.requireSpace(snapshotBytes: survivor.snapshot?.info.bytes ?? 0)
       return log.group
     } catch {
       throw LogError(wrapping: error)
