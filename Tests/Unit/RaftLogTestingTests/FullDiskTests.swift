@@ -261,6 +261,40 @@ private struct IndexedBlobs: StateMachine {
     try await append(1, to: cluster)
   }
 
+  @Test func membershipChangeCannotDependOnAVoterWithoutRoomForTheSnapshot() async throws {
+    let cluster = try Blobs.cluster()
+    cluster.kill(3)
+    cluster.advance(by: .seconds(5))
+    let leader = try cluster.leader()
+    for key in 0..<100 {
+      try cluster.perform(Blobs.set(key))
+      if key % 33 == 0 { _ = try await cluster.run { try await cluster[leader].takeSnapshot() } }
+    }
+    try cluster.restart(3)
+    cluster[diskOf: 3].capacity = Self.capacity
+    cluster.advance(by: .seconds(5))
+    let error = await #expect(throws: ReplicatedLogError.self) {
+      try await cluster.run { try await cluster[leader].remove(3 - leader) }
+    }
+    #expect(error?.description.contains("voter IDs: 3") == true)
+    try cluster.perform(Blobs.delete(0))
+  }
+
+  @Test func learnerIsPromotedOnlyOnceItHasSpace() async throws {
+    let cluster = try Blobs.cluster(nodes: 1)
+    try cluster.join(2)
+    _ = try await cluster.run { try await cluster[1].addLearner(2, at: cluster.address(of: 2)) }
+    cluster[diskOf: 2].capacity = Self.capacity
+    for key in 0..<34 { try cluster.perform(Blobs.set(key)) }
+    cluster.advance(by: .seconds(3))
+    cluster.start { try await cluster[1].promote(2) }
+    cluster.advance(by: .seconds(3))
+    for key in 34..<100 { try cluster.perform(Blobs.set(key)) }
+    cluster[diskOf: 2].capacity = nil
+    cluster.advance(by: .seconds(30))
+    try await cluster.run { try await cluster[1].transferLeadership(to: 2) }
+  }
+
   @Test func retentionKeepsTheLogWithinTheSmallerDisksOfFollowers() async throws {
     let cluster = try logs(nodes: 3)
     let leader = try cluster.leader()

@@ -30,7 +30,7 @@ extension Leader {
 
   /// Throws if `checkQuorum` is enabled and the leader has had no contact with a quorum of `next`
   /// within the last election timeout. Returns `false` if a new leader cannot tell yet. A voter that
-  /// has no space for the committed entries does not count.
+  /// cannot store entries does not count.
   ///
   /// A configuration takes effect when it is appended. Without a reachable quorum it could be
   /// neither committed nor reverted, and a working cluster would lose its leader.
@@ -40,8 +40,7 @@ extension Leader {
     guard server.options.checkQuorum else { return true }
     // New members have no `Progress` yet and are assumed to be reachable.
     let unreachable = peers.filter {
-      let isStuck = $0.space.report.isExhausted && $0.match < server.log.commit
-      return next.quorum.contains($0.id) && (isStuck || !isResponsive($0, server))
+      next.quorum.contains($0.id) && !(isResponsive($0, server) && canStoreEntries($0, server))
     }.map(\.id)
     guard next.quorum.voteResult({ !unreachable.contains($0) }) != .won else {
       // A peer that has never replied counts as responsive for one election timeout.
@@ -52,7 +51,7 @@ extension Leader {
     throw ConfigurationError(
       .quorumUnreachable,
       "the new configuration would have no reachable quorum (unreachable voter IDs: \(names)); "
-        + "start or replace those nodes first, or add space if their disks are full"
+        + "start or replace those nodes first, or let them catch up, which may need more disk space"
     )
   }
 
@@ -126,7 +125,7 @@ extension Leader {
       // While the log is idle, a member that has failed since its last report completes every
       // round.
       let isAlive = peers[i].state == .replicating && isResponsive(peers[i], server)
-      if isReady, isAlive { ready = ready ?? member }
+      if isReady, isAlive, canStoreEntries(peers[i], server) { ready = ready ?? member }
     }
     guard let joined = ready, !current.isJoint, membershipChangeRejection(server) == nil else {
       return nil
