@@ -181,6 +181,22 @@ def test_quorum_recovery_fails_without_room_for_the_cleaner(network):
     raftlog(*recover)
 
 
+def test_new_node_is_warned_if_its_entries_may_not_fit_in_a_snapshot(network):
+    network.create(1, volume_bytes=200 * MIB)
+    node = network.start(size=1)[1]
+    for key in range(100):
+        node.call("SET", key, os.urandom(200_000))
+    node.stop()
+    shutil.move(node.log.path, "old")
+    raftlog("backup", "--data", "old", "--to", "archive")
+    for ballast in 0, 168 * MIB:
+        (node.volume / "ballast").write_bytes(bytes(ballast))
+        for command in "recover-quorum --data old --into", "restore --from archive --data":
+            errors = raftlog(*command.split(), node.log).stderr
+            assert ("the next snapshot can need" in errors) == (ballast > 0)
+            shutil.rmtree(node.log.path)
+
+
 def number():
     return int.from_bytes(os.urandom(7), "little") + 1
 

@@ -1,9 +1,11 @@
 import ArgumentParser
 import CLogPOSIX
 import LogArchive
+import LogFormat
 import LogIO
 import LogInspection
 import LogRecovery
+import LogStorage
 import RESPKeyspace
 import RaftLog
 import RaftLogToolSupport
@@ -112,6 +114,7 @@ struct RestoreCommand: RaftlogCommand {
           + "shows the archived commands that wrote them")
     }
     if catalog.history.isCluster {
+      try warnIfNextSnapshotMayNotFit(in: data.path)
       let name = clusterName?.option ?? ""
       try StandardOutput.line(
         """
@@ -126,4 +129,23 @@ struct RestoreCommand: RaftlogCommand {
     }
     return .clean
   }
+}
+
+/// Warns if a new node lacks the space to turn the entries after its snapshot into state.
+///
+/// This is no error, because only applying the entries shows how much state they add. Stream records
+/// add almost none, and must fit where they did before.
+func warnIfNextSnapshotMayNotFit(in path: String) throws {
+  let directory = try POSIXDirectory(path: path)
+  let files = try directory.list()
+  let snapshot = files.first { SnapshotName($0.name) != nil }
+  let index = snapshot.flatMap { SnapshotName($0.name)?.index } ?? 0
+  let starts = files.compactMap { SegmentName($0.name)?.firstIndex }
+  let start = starts.filter { $0 <= index + 1 }.max() ?? 1
+  let later = files.filter { SegmentName($0.name)?.firstIndex ?? 0 >= start }
+  let needed = later.reduce(EngineOptions().reserveBytes + (snapshot?.size ?? 0)) { $0 + $1.size }
+  guard directory.freeBytes < needed else { return }
+  StandardError.line(
+    "warning: \(path) has \(directory.freeBytes) bytes free, and the next snapshot can need "
+      + "\(needed); if the node reports a full disk, add space, because deletions may not help")
 }
