@@ -29,6 +29,9 @@ extension SegmentedLog {
   /// Appends and reads continue during a save. Saves run one at a time, and a save has no effect if
   /// a snapshot with a higher index exists. After an error, the log has the old or new snapshot.
   ///
+  /// Recovery and restore can replay from an older snapshot, and then lose any change to the state
+  /// that no entry records.
+  ///
   /// - Parameters:
   ///   - index: The index of the last entry that the state includes, or 0 for none.
   ///   - capture: Writes the state. It runs on a background thread and may block.
