@@ -124,9 +124,11 @@ extension ScrubReport {
   fileprivate var reply: Reply {
     guard corruptFiles.isEmpty else {
       return .error(
-        "MISCONF corrupt files could not be repaired because no peer can supply the data now: "
+        "MISCONF corrupt files could not be repaired because no peer can supply the data now, or "
+          + "this node has no space for it: "
           + corruptFiles.joined(separator: "; ")
-          + "; if no member has an intact copy, see `raftlog recover-quorum`")
+          + "; if the disk is full, delete quarantine/ and retry; if no member has an intact copy, "
+          + "see `raftlog recover-quorum`")
     }
     return .array([.integer(Int64(segmentCount)), .integer(Int64(repairedFileCount))])
   }
