@@ -2,7 +2,7 @@
 package enum SpaceUse: UInt8, Sendable, CaseIterable {
   /// It can add data.
   case growth
-  /// It adds records that the cleaner may have to move in one step.
+  /// It adds records or entries that can only be moved or freed together, and so must fit in a step.
   case records
   /// It adds only what draining needs: pending records, consumers, stored replies or settings.
   case delivery
@@ -69,9 +69,15 @@ public struct SpaceReport: Hashable, Sendable {
 
   package var isLimited: Bool { stepBytes < SpaceBudget.unlimited / 128 }
 
+  /// Whether the member may be unable to store any entry.
+  package var isExhausted: Bool { isFull && freeBytes <= 0 }
+
   /// Whether there is, or will be, space for any number of deletions.
-  package var acceptsDeletions: Bool {
-    max(freeBytes, promisedBytes) > SpaceUse.deletion.reservedBytes(step: stepBytes)
+  package var acceptsDeletions: Bool { bytesAboveFloor > 0 }
+
+  /// The space that entries can take, now or after reclamation, before deletions no longer fit.
+  package var bytesAboveFloor: Int {
+    max(freeBytes, promisedBytes) - SpaceUse.deletion.reservedBytes(step: stepBytes)
   }
 
   /// Takes back what a cleaner that cannot read its records has promised. Deleting those records is

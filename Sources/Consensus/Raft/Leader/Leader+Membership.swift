@@ -29,7 +29,7 @@ extension Leader {
   }
 
   /// Throws if `checkQuorum` is enabled and the leader has had no contact with a quorum of `next`
-  /// within the last election timeout. Returns `false` if a new leader cannot tell yet. A voter that
+  /// within the last election timeout. Returns `false` if the leader cannot tell yet. A voter that
   /// cannot store entries does not count.
   ///
   /// A configuration takes effect when it is appended. Without a reachable quorum it could be
@@ -44,7 +44,8 @@ extension Leader {
     }.map(\.id)
     guard next.quorum.voteResult({ !unreachable.contains($0) }) != .won else {
       // A peer that has never replied counts as responsive for one election timeout.
-      let silent = unreachable + peers.filter { $0.epoch.boot == nil }.map(\.id)
+      let silent =
+        unreachable + peers.filter { $0.epoch.boot == nil || hasUnknownBacklog($0) }.map(\.id)
       return next.quorum.voteResult { !silent.contains($0) } == .won
     }
     let names = unreachable.map { "\($0)" }.joined(separator: ", ")

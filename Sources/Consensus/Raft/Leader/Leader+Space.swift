@@ -64,16 +64,22 @@ extension Leader {
 
   /// Returns whether every reachable quorum has a member with no space left for the last entries.
   func isQuorumOutOfSpace(_ server: borrowing ServerState) -> Bool {
-    !hasQuorum(server) { !$0.isFull || $0.freeBytes > 0 } && hasQuorum(server) { _ in true }
+    !hasQuorum(server) { !$0.isExhausted } && hasQuorum(server) { _ in true }
   }
 
   /// Returns whether a new configuration can rely on `peer` to store entries. One that still needs a
-  /// snapshot may have no room for it. One without room for deletions counts only if it is up to date
-  /// and no quorum has such room.
+  /// snapshot may have no room for it. One without room for its backlog and for deletions counts only
+  /// if it is up to date and no quorum has such room.
   func canStoreEntries(_ peer: Progress, _ server: borrowing ServerState) -> Bool {
     guard peer.next > server.log.compacted else { return false }
-    return peer.space.report.acceptsDeletions
+    return peer.space.report.bytesAboveFloor > peer.space.pendingBytes
       || peer.match >= server.log.commit && !hasQuorum(server, \.acceptsDeletions)
+  }
+
+  /// Returns whether `peer` may lack the space for entries that precede its ledger.
+  func hasUnknownBacklog(_ peer: Progress) -> Bool {
+    (space.report.isLimited || peer.space.report.isLimited)
+      && peer.match < max(noopIndex, peer.epoch.addedAt)
   }
 
   /// Returns whether the reachable voters whose reports satisfy `condition` form a quorum.

@@ -81,7 +81,7 @@ extension Leader {
     else { return nil }
     let faster = peers.filter { peer in
       guard let latency = peer.writeLatency, isResponsive(peer, server) else { return false }
-      return latency * Self.slownessFactor <= stall
+      return latency * Self.slownessFactor <= stall && !peer.space.report.isExhausted
     }
     guard quorum.voteResult({ id in faster.contains { $0.id == id } }) == .won else { return nil }
     return faster.filter { quorum.contains($0.id) }.max { $0.match < $1.match }?.id
