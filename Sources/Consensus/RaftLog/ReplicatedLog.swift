@@ -17,8 +17,8 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   private let codec: LogCodec<Value>
   /// A start of the retained range and the first application entry at or after it.
   private let knownStart = Mutex<ClosedRange<LogIndex>>(0...0)
-  /// The last call of `setRetention`, and whether it has succeeded.
-  private let lastPolicy = Mutex<(command: RetentionCommand, isSet: Bool)?>(nil)
+  /// The last call of `setRetention`, the number of changes, and whether the last has succeeded.
+  private let lastPolicy = Mutex((command: RetentionCommand?.none, changes: 0, isSet: false))
 
   /// Creates a log of values that `codec` serializes. It has no effect until it is run.
   public init(codec: LogCodec<Value>, configuration: NodeConfiguration) {
@@ -59,8 +59,8 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
 
   /// Appends entries atomically, with consecutive indices, and waits until they are committed.
   ///
-  /// The entries are limited to 64 MiB in total. See `append(_:ifLastIndexIs:fence:)` for the
-  /// conditions.
+  /// Several entries are limited to 1.5% of the disk or quota in total: at least 1 MiB, and at most
+  /// 64 MiB. See `append(_:ifLastIndexIs:fence:)` for the conditions.
   ///
   /// - Returns: The indices of the entries.
   /// - Throws: The errors of `append`, or `invalidRequest` if `values` is empty.
@@ -204,12 +204,12 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
     let milliseconds = age.map { max(1, UInt64(clamping: $0.attoseconds / 1_000_000_000_000_000)) }
     let command = RetentionCommand.policy(bytes: UInt64(bytes ?? 0), age: milliseconds ?? 0)
     // Only an entry can override a policy whose outcome is unknown.
-    let isRepeated = lastPolicy.withLock {
-      if $0?.command != command { $0 = (command, false) }
-      return $0!.isSet
+    let (_, changes, isRepeated) = lastPolicy.withLock {
+      if $0.command != command { $0 = (command, $0.changes + 1, false) }
+      return $0
     }
     try await perform("setRetention", command, fence: nil, maySkip: isRepeated)
-    lastPolicy.withLock { if $0?.command == command { $0!.isSet = true } }
+    lastPolicy.withLock { if $0.changes == changes { $0.isSet = true } }
   }
 
   /// The cluster's retention policy. This is a linearizable read.

@@ -280,6 +280,57 @@ private struct IndexedBlobs: StateMachine {
     try cluster.perform(Blobs.delete(0))
   }
 
+  @Test(arguments: [false, true])
+  func membershipChangeCannotDependOnAVoterWithoutRoomForItsBacklog(inNewTerm: Bool) async throws {
+    let cluster = try logs(nodes: 3)
+    func elect(_ node: NodeID) async throws {
+      let leader = try cluster.leader()
+      if leader != node {
+        try await cluster.run { try await cluster[leader].transferLeadership(to: node) }
+      }
+      cluster.advance(by: .seconds(1))
+    }
+    try await elect(inNewTerm ? 2 : 1)
+    cluster[diskOf: 3].capacity = 2 * Self.capacity
+    cluster.advance(by: .seconds(1))
+    cluster.kill(3)
+    try await append(200, to: cluster)
+    try await elect(1)
+    try cluster.restart(3)
+    cluster[diskOf: 3].capacity = 2 * Self.capacity
+    cluster.setWriteDelay(.milliseconds(40), of: 3)
+    for _ in 0..<50 {
+      cluster.advance(by: .milliseconds(20))
+      cluster.start { _ = try? await cluster[1].remove(2) }
+    }
+    cluster.advance(by: .seconds(30))
+    #expect(try await cluster.status(of: 1).members.count == 3)
+    try await append(1, to: cluster)
+  }
+
+  @Test func raisedBatchSizeDoesNotRaiseTheLimitOfARequest() async throws {
+    let cluster = try TestCluster(nodes: 1) {
+      var configuration = $0
+      configuration.options.engine = EngineOptions()
+      configuration.options.engine.batchBytesMax = 16 << 20
+      configuration.options.engine.bytesMax = 32 << 20
+      return ReplicatedLog<Bytes>(configuration: configuration)
+    }
+    // Without its header, a merged batch takes exactly 1 MiB.
+    let values = (0..<64).map { _ in
+      Bytes(repeatElement(UInt8(0), count: (64 << 10) - Layout.tableRow))
+    }
+    try await cluster.run { [log = cluster[try cluster.leader()]] in
+      let error = await #expect(throws: ReplicatedLogError.self) {
+        try await log.append(contentsOf: values)
+      }
+      #expect(error?.code == .tooLarge)
+      try await withThrowingDiscardingTaskGroup { group in
+        for value in values { group.addTask { try await log.append(value) } }
+      }
+    }
+  }
+
   @Test func learnerIsPromotedOnlyOnceItHasSpace() async throws {
     let cluster = try Blobs.cluster(nodes: 1)
     try cluster.join(2)

@@ -32,7 +32,7 @@ private final class LogSpaceHistory {
       var (configuration, engine) = ($0, $0.options.engine)
       (engine.segmentBytes, engine.initialSegmentBytes) = (64 * Self.step, Self.step)
       (engine.reserveBytes, engine.paddingBytesMax) = (2 * Self.step, 4 * Self.step)
-      (engine.batchBytesMax, engine.manifestPreallocationBytes) = (Self.step, 2048)
+      (engine.batchBytesMax, engine.manifestPreallocationBytes) = (Self.step, Int(seed % 2) * 2048)
       engine.bytesMax = isQuota && !isEnlarged ? limit : nil
       configuration.options.engine = engine
       return ReplicatedLog<Bytes>(configuration: configuration)
@@ -60,7 +60,7 @@ private final class LogSpaceHistory {
   }
 
   private func act() async throws {
-    switch below(9) {
+    switch below(11) {
     case 0: try await append(batches: 1 + below(20))
     case 1, 2, 3: try await append(batches: 150)
     case 4: try await trim(below(entries.count + 1) >> below(8))
@@ -69,8 +69,49 @@ private final class LogSpaceHistory {
       isEnlarged = isQuota && !isEnlarged
       try restart(cluster.nodes)
     case 7: try await changePolicyInVain()
+    case 8: try await appendHugeBatch()
+    case 9: try await shareDisksWithGreedyProcess()
     default: try await checkProgress()
     }
+  }
+
+  /// Tries to fill most of the log with one append, and then the rest.
+  private func appendHugeBatch() async throws {
+    guard !isEnlarged else { return }
+    try await trim(entries.count)
+    cluster.advance(by: .seconds(10))
+    let values = (0..<(limit - 13 * Self.step) / 12_000).map { Blobs.set($0, bytes: 12_000) }
+    trace.append("huge")
+    do {
+      let indices = try await request { try await $0.append(contentsOf: values) }
+      entries += zip(indices, values).map { ($0, $1) }
+    } catch let error as ReplicatedLogError where error.code == .tooLarge {}
+    try await append(batches: 150)
+    try await checkProgress()
+  }
+
+  /// Lets another process take every byte that the nodes free. The cluster must keep serving reads.
+  private func shareDisksWithGreedyProcess() async throws {
+    try await trim(below(entries.count + 1))
+    trace.append("greedy")
+    cluster.advance(by: .milliseconds(below(200)))
+    for node in cluster.nodes { cluster[diskOf: node].capacity = 0 }
+    cluster.start { [log = cluster[anyNode]] in
+      for i in 0..<20 { try? await log.setRetention(bytes: 1 << 41 + i) }
+    }
+    cluster.advance(by: .seconds(30))
+    guard var reader = try await cluster.status(of: anyNode).leader else {
+      throw Violation(description: "there is no leader")
+    }
+    // A node applies only what it has stored, and the followers can commit without the leader.
+    let leader = try await cluster.status(of: reader)
+    if leader.durable < leader.commit { reader = reader % 3 + 1 }
+    _ = try await request(on: reader) { try await $0.bounds }
+    // The server fails its reads while a node is not ready.
+    let readiness = try await request(on: reader) { await $0.readiness() }
+    guard readiness.isReady else { throw Violation(description: "\(readiness)") }
+    for node in cluster.nodes { cluster[diskOf: node].capacity = isQuota ? nil : limit }
+    cluster.advance(by: .seconds(10))
   }
 
   private func restart(_ nodes: [NodeID]) throws {
@@ -153,5 +194,7 @@ private final class LogSpaceHistory {
 
 @Suite struct LogSpaceHistoryTests {
   @Test(arguments: 1...12 as ClosedRange<UInt64>)
-  func fullLogIsNoDeadEnd(seed: UInt64) async throws { try await LogSpaceHistory(seed: seed).run() }
+  func fullLogIsNoDeadEnd(seed: UInt64) async {
+    await #expect(throws: Never.self) { try await LogSpaceHistory(seed: seed).run() }
+  }
 }

@@ -7,8 +7,9 @@ import Raft
 extension Node {
   mutating func jobCompleted(_ job: JobID, _ failure: StepFailure?) {
     guard SnapshotLane.owns(job) else {
-      let segmentCount = engine.segmentCount
+      let (segmentCount, wasStalled) = (engine.segmentCount, engine.isManifestStalled)
       state.engine.completed(job, failure, now: now)
+      if engine.isManifestStalled != wasStalled { space.bytesUntilCheck = 0 }
       // A lagging follower can have many segments' worth of queued writes.
       if engine.segmentCount > segmentCount { space.bytesUntilCheck = 0 }
       for warning in state.engine.drainWarnings() {

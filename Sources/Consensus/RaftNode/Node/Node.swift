@@ -107,6 +107,7 @@ package struct Node: ~Copyable {
     sender = FileSender(segmentBytesMin: options.segmentTransferBytesMin)
     noopPayload = options.noopPayload
     space.retainedEntriesAddState = options.retainedEntriesAddState
+    self.state.engine.waitsForManifestSpace = true
     if let newest { retention.didRestore(from: newest) }
   }
 
@@ -416,6 +417,8 @@ package struct Node: ~Copyable {
     proposal.expectedLastIndex = options.expectedLastIndex
     proposal.kind = options.kind
     (proposal.spaceUse, proposal.stateBytes) = (options.spaceUse, options.stateBytes)
+    // A batch is freed only as a whole, so a trim into a huge one would not end a full disk.
+    if options.spaceUse == .growth, payloads.count > 1 { proposal.spaceUse = .records }
     step(.propose(proposal), with: .entries(entries))
   }
 
@@ -479,7 +482,7 @@ extension Node {
     return hasSyncFailed ? .storage("failed to sync a snapshot or a received segment") : nil
   }
   /// See `RaftCore.isOutOfSpace`.
-  package var isOutOfSpace: Bool { core.isOutOfSpace }
+  package var isOutOfSpace: Bool { core.isOutOfSpace || engine.isManifestStalled }
   /// Whether snapshots are automatic, and the last one has not failed.
   package var takesSnapshots: Bool { schedule.policy.isAutomatic && !schedule.hasFailed }
   /// Whether a snapshot of the local state machine is in progress.

@@ -111,7 +111,7 @@ package struct OpenedNode: ~Copyable {
     recovered.commitHint = engine.commitHint
     recovered.unknownConfigurations = unknownConfigurations
     var raft = options.raft
-    raft.proposalBatchBytesMax = engine.options.batchBytesMax
+    raft.proposalBatchBytesMax = engine.options.proposalBatchBytesMax + Layout.bodyHeader
     let core = RaftCore(recovered, options: raft, seed: seed, at: now)
     let store = SnapshotStore(newest: snapshot?.info, older: olderSnapshots)
     let nodeSeed = seed ^ 0x9E37_79B9_7F4A_7C15

@@ -54,8 +54,9 @@ extension Node {
   package var budget: SpaceBudget { space.budget }
   /// Whether the node rejects growth for lack of disk space or quota.
   package var isDiskFull: Bool {
-    budget.report.isFull || space.hasWriteFailed || core.isFullUntilCleanerResumes
+    budget.report.isFull || cannotWrite || core.isFullUntilCleanerResumes
   }
+  private var cannotWrite: Bool { space.hasWriteFailed || engine.isManifestStalled }
   /// Whether the node is short of space, so that snapshots and uploads must not be delayed.
   package var isLowOnSpace: Bool {
     budget.isShort || budget.needsSnapshot || sender.needsFreshSnapshot || !allFilesFit
@@ -227,12 +228,14 @@ extension Node {
 
   private mutating func reportSpace() {
     var report = budget.report.isLimited ? budget.report : SpaceReport()
-    if diskFull != nil { report.freeBytes = min(report.freeBytes, 0) }
-    if space.hasWriteFailed { (report.isFull, report.promisedBytes) = (true, 0) }
+    if diskFull != nil || cannotWrite { report.freeBytes = min(report.freeBytes, 0) }
+    if cannotWrite {
+      (report.isFull, report.promisedBytes, report.unusedBytes) = (true, 0, -SpaceBudget.unlimited)
+    }
     let previous = exchange(&space.report, with: report)
     guard report != previous else { return }
     if previous.isFull, !report.isFull { state.report(.diskSpaceAvailable) }
-    if report.isFull, !previous.isFull, !space.hasWriteFailed {
+    if report.isFull, !previous.isFull, !cannotWrite {
       let (code, limit, remedy): (LogError.Code, _, _) =
         budget.isQuotaLower
         ? (.quotaExceeded, "quota", "raise the quota") : (.diskFull, "disk", "add space")
@@ -253,7 +256,7 @@ extension Node {
     // The headroom is a part of the free space. A node that writes nothing has no use for it.
     let hasGrown = exchange(&space.checkedAppendedBytes, with: appendedBytes) != appendedBytes
     let oversized = segmentToShrink
-    if oversized != nil {
+    if oversized != nil || engine.isManifestStalled {
       space.headroomBytes = 0
     } else if !budget.fits(logBytes: headroom) {
       if hasGrown || snapshots.isTaking || repairer.lastCorruptIndex > 0 { space.headroomBytes = 0 }

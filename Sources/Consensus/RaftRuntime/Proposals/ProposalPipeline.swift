@@ -36,8 +36,8 @@ final class ProposalPipeline: @unchecked Sendable {
     self.host = host
     entryBytesMax = options.node.engine.entryBytesMax
     queue = ProposalQueue(
-      ProposalMetrics(options.id, options.metrics), batchBytesMax: options.node.engine.batchBytesMax
-    )
+      ProposalMetrics(options.id, options.metrics),
+      batchBytesMax: options.node.engine.proposalBatchBytesMax)
     leaderWait = LeaderWait(queue, timeout: options.leaderTimeout)
     rejections = RetryQueue(on: host, interval: .milliseconds(1))
   }

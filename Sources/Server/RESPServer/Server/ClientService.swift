@@ -46,7 +46,7 @@ package final class ClientService: Sendable {
     var options = options
     options.maxmemory = log.configuration.options.stateBytesMax
     (self.log, self.host, self.options, self.logger) = (log, host, options, logger)
-    batchBytesMax = log.configuration.options.engine.batchBytesMax
+    batchBytesMax = log.configuration.options.engine.proposalBatchBytesMax
     startedAt = host.now
     clients = ClientRegistry(memoryBytesMax: options.memoryBytesMax, turns)
     sentinel = SentinelService(log, on: host, options, clients)

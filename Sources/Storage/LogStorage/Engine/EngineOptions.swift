@@ -68,8 +68,12 @@ public struct EngineOptions: Sendable {
   /// default is 1 MiB.
   ///
   /// A batch is a run of entries that are compressed and written together. An entry that exceeds
-  /// this size gets its own batch.
+  /// this size gets its own batch. A batch is freed only as a whole, so a higher value needs a disk of
+  /// 70 times that size. A cluster node uses at most the default.
   public var batchBytesMax: Int = 1 << 20
+  /// The size up to which a node merges proposals. They are admitted together, and so must not exceed
+  /// the step of the smallest supported disk.
+  package var proposalBatchBytesMax: Int { min(batchBytesMax, 1 << 20) }
   /// The size of the write queue at which backpressure starts. Must be positive. The default is 32
   /// MiB.
   ///

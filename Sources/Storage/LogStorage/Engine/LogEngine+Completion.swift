@@ -136,7 +136,7 @@ extension LogEngine {
   mutating func commitManifest(_ update: ManifestUpdate) {
     let dropped = manifestWriter.commit(update)
     cleaner.delete(segments: dropped)
-    interruptedRewrite = nil
+    (interruptedRewrite, isManifestStalled) = (nil, false)
     reserve.didCommitEdit()
     sealer.didCommit(update.state)
     repacker.didCommit(update.state)
@@ -204,12 +204,17 @@ extension LogEngine {
       poison(cause)
       return
     }
-    if step.fileName == ManifestHeader.temporaryName, work.update != nil, reserve.bytes > 0,
-      interruptedRewrite == nil
-    {
-      interruptedRewrite = .waiting(work)
+    if step.fileName == ManifestHeader.temporaryName, work.update != nil {
       if let file = repacker.cancel() { cleaner.delete(temporaryFile: file) }
-      return
+      if reserve.bytes > 0, interruptedRewrite == nil {
+        interruptedRewrite = .waiting(work)
+        return
+      }
+      if waitsForManifestSpace, !isClosing {
+        interruptedRewrite = .paused(work, until: now + .seconds(1))
+        if !exchange(&isManifestStalled, with: true) { warnings.append(error) }
+        return
+      }
     }
     switch work {
     case .frame(let write, let tickets, _, _):

@@ -13,6 +13,10 @@ extension LogEngine {
       self.erasure = nil
       return eraseJob(erasure.tickets, erasure.cause, frameOffsets: erasure.frameOffsets)
     }
+    if case .paused(let work, let time)? = interruptedRewrite {
+      guard now >= time || isClosing else { return nil }
+      interruptedRewrite = .waiting(work)
+    }
     if case .waiting(let work)? = interruptedRewrite {
       guard background.isIdle, !cleaner.hasWork else { return nil }
       interruptedRewrite = .retrying(work)

@@ -83,6 +83,10 @@ package struct LogEngine: ~Copyable {
   /// A write that ran out of space. Its frames must be erased before its failure is reported.
   var erasure: (tickets: ClosedRange<Ticket>, cause: LogError, frameOffsets: [Int])?
   var interruptedRewrite: InterruptedRewrite?
+  /// Whether a manifest rewrite waits for space until the log closes, instead of poisoning it.
+  package var waitsForManifestSpace = false
+  /// Whether such a rewrite is waiting. Nothing else is written in the meantime.
+  package internal(set) var isManifestStalled = false
   var background = BackgroundState.idle
   /// The rebuilt segment that will replace a corrupt one, or a repacked one during its edit.
   var pendingReplacement: SegmentReplacement?
@@ -584,7 +588,9 @@ package struct LogEngine: ~Copyable {
   /// The value is `nil` if none of these is scheduled, if a writer job is in flight, or if the log
   /// is closed or poisoned.
   package var deadline: Duration? {
-    guard poison == nil, case .idle = writer, interruptedRewrite == nil else { return nil }
+    guard poison == nil, case .idle = writer else { return nil }
+    if case .paused(_, let time)? = interruptedRewrite { return time }
+    guard interruptedRewrite == nil else { return nil }
     // Ignore the marker deadline unless the queue is empty, because no marker is written while
     // requests are queued. Otherwise, while a request is blocked on the background lane, the driver
     // would keep seeing an expired deadline and poll in a busy loop.

@@ -77,4 +77,6 @@ enum InterruptedRewrite {
   case waiting(WriterWork)
   /// The writer deletes the reserve, and tries once more.
   case retrying(WriterWork)
+  /// Another process has taken that space. The writer stalls, and tries again at the given time.
+  case paused(WriterWork, until: Duration)
 }
