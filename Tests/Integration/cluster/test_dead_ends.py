@@ -239,12 +239,19 @@ def test_only_claims_and_deletions_continue_once_deliveries_have_used_their_shar
     assert node.call("RAFT", "SESSION", session, 1, "XGROUP", "DESTROY", "jobs", 1999) == 1
     deletion = transact(node, f"RAFT SESSION {session} 2", "XACK jobs 0 1", "XDEL jobs 1")
     assert deletion[-2:] == [0, 0]
-    # New consumers can use up the rest, but an existing one adds nothing.
-    while fill(node, lambda: [("XAUTOCLAIM", "jobs", 1, os.urandom(1000), 0, 0, "COUNT", 1)]):
-        node.call("RAFT", "SNAPSHOT")
-    # Even the stored error of a deletion takes space.
-    with pytest.raises(redis.ResponseError, match="MISCONF"):
-        node.call("RAFT", "SESSION", session, 3, "XDEL", "jobs", 1)
+    # A little space can return between two requests, so this can take several attempts.
+    for sequence in range(3, 8):
+        # New consumers can use up the rest, but an existing one adds nothing.
+        while fill(node, lambda: [("XAUTOCLAIM", "jobs", 1, os.urandom(1000), 0, 0, "COUNT", 1)]):
+            node.call("RAFT", "SNAPSHOT")
+        # Even the stored error of a deletion takes space.
+        try:
+            node.call("RAFT", "SESSION", session, sequence, "XDEL", "jobs", 1)
+        except redis.ResponseError as error:
+            assert "MISCONF" in str(error)
+            break
+    else:
+        pytest.fail("a deletion in a session was never rejected")
     claimed = node.call(*"XAUTOCLAIM jobs 0 w 0 0 COUNT 1 JUSTID".split())[1]
     assert node.call("XCLAIM", "jobs", 0, "w", 0, *claimed, "JUSTID") == claimed
     assert transact(node, f"XCLAIM jobs 0 w 0 {claimed[0]} JUSTID", "XACK jobs 0 1")[0] == claimed
