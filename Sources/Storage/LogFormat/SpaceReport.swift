@@ -100,7 +100,11 @@ public struct SpaceReport: Hashable, Sendable {
   /// Cleaning adds no state, and can give its compressed size there.
   package func cost(of use: SpaceUse, bytes: Int, stateBytes: Int) -> Int {
     if use == .cleaning, stateBytes > 0 { return stateBytes + 2 * Layout.page }
-    return (use.addsData ? copies : 1) * bytes + min(copies, 2) * stateBytes + 2 * Layout.page
+    // Crash recovery copies the last write. The floor has room for a step of it, and new data can
+    // borrow the room of its snapshots.
+    let recovery = use == .cleaning ? 0 : max(bytes - stepBytes, 0)
+    let entries = use.addsData ? copies * bytes : bytes + recovery
+    return entries + min(copies, 2) * stateBytes + 2 * Layout.page
   }
 
   /// Decides on a request, after requests that cost `pendingBytes` and are not in the report.

@@ -34,6 +34,12 @@ private struct IndexedBlobs: StateMachine {
   }
 }
 
+/// Has no state, and treats every command as a deletion.
+private struct Deleter: StateMachine, Codable {
+  static func freesSpace(_ command: Bytes) -> Bool { true }
+  mutating func apply(_ command: Bytes, context: CommandContext) {}
+}
+
 @Suite struct FullDiskTests {
   private static let capacity = 1 << 20
 
@@ -472,6 +478,26 @@ private struct IndexedBlobs: StateMachine {
     cluster.advance(by: .seconds(3))
     #expect(try cluster.leader() != stuck)
     try cluster.perform(Blobs.delete(0))
+  }
+
+  @Test(arguments: [25, 35, 40, 45, 50, 60])
+  func crashAfterAHugeDeletionLeavesRoomForMore(percent: Int) throws {
+    let capacity = 2 << 20
+    let cluster = try TestCluster(nodes: 1) {
+      var configuration = $0
+      configuration.options.engine.batchBytesMax = 32 << 10
+      return ReplicatedStateMachine(
+        Deleter(), codec: CommandCodec(command: .bytes, output: nil), configuration: configuration)
+    }
+    cluster[diskOf: 1].capacity = capacity
+    cluster.advance(by: .seconds(3))
+    do {
+      try cluster.perform(Blobs.set(0, bytes: capacity * percent / 100))
+    } catch let error as ReplicatedLogError where error.code == .tooLarge && percent > 25 {}
+    try cluster.restart(1)
+    #expect(cluster[diskOf: 1].usedBytes <= capacity)
+    cluster[diskOf: 1].capacity = capacity
+    for _ in 0..<100 { try cluster.perform(Blobs.set(0, bytes: 10_000)) }
   }
 
   @Test func overwritesNeverFillTheDisk() throws {

@@ -295,6 +295,7 @@ extension Node {
     space.logBytesMax = limit
     state.engine.diskBytesMax = min(
       disk ?? .max, retainsAll ? max(quota, limit) : quota + space.overdraftBytes)
+    if budget.isShort { state.engine.dropSupersededSegments() }
     // Only a segment that has ended can be deleted.
     let active = usage.segments[usage.segments.count - 2]
     let isIdle = snapshotIndex == engine.lastIndex && active.state == .released

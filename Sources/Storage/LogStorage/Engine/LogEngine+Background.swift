@@ -69,10 +69,7 @@ extension LogEngine {
     let minimumBytes = Layout.roundUpToPage(neededBytes)
     if freesSpace { allocator.exemptNextSegment(upTo: minimumBytes) }
     if allocator.requestNow(minimumBytes: minimumBytes, allowance: segmentAllowance) { return nil }
-    // Before failing, try to free space by dropping the segments that recovery replaced with a
-    // copy. That is allowed only after a new frame has been synced to the active segment.
-    let hasAdvanced = appender.durableOrdinal > appender.record.durableThrough
-    if hasAdvanced, manifestWriter.dropSupersededSegments() { return nil }
+    if dropSupersededSegments() { return nil }
     allocator.cancelRequest()
     if isShrinking { return nil }
     failQueuedWrites(

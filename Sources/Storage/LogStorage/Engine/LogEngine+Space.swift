@@ -125,6 +125,14 @@ extension LogEngine {
     if !appender.isEmpty { appender.isEnding = true }
   }
 
+  /// Drops the segments that recovery replaced with a copy, and returns whether there were any. That
+  /// is allowed only after a new frame has been synced to the active segment.
+  @discardableResult
+  package mutating func dropSupersededSegments() -> Bool {
+    appender.durableOrdinal > appender.record.durableThrough
+      && manifestWriter.dropSupersededSegments()
+  }
+
   /// Drops the segments whose entries were compacted before the segments ended, and an excess of
   /// those that truncations have emptied.
   mutating func dropCompactedSegments() {
