@@ -140,10 +140,14 @@ def test_heartbeat_interval_option_limits_idle_traffic(network):
 
     wait_for_service(network.start("--election-timeout", "1s", "--heartbeat-interval", "300ms"))
     leader = network.leader()
-    start, before = time.monotonic(), packets_sent(leader)
-    network.wait_until(lambda: packets_sent(leader) >= before + 24, "the leader sends heartbeats")
-    # In each interval, two followers get a heartbeat and a TCP acknowledgement of their reply.
-    assert time.monotonic() - start >= 3 * 0.3
+    # Readiness probes dominate the number of packets, so look for the pauses between heartbeats.
+    pauses, deadline = 0, time.monotonic() + 30
+    while pauses < 3:
+        assert time.monotonic() < deadline, "the leader sends as often as without the option"
+        before, end = packets_sent(leader), time.monotonic() + 0.23
+        while packets_sent(leader) == before and time.monotonic() < end:
+            time.sleep(0.002)
+        pauses += packets_sent(leader) == before
 
 
 @pytest.mark.parametrize(
