@@ -18,6 +18,8 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   private var areDisksEnlarged = false
   /// If set, `randomNode` chooses among these nodes instead of all.
   var clientTargets: [NodeID]?
+  /// The number of crashes that `advance` has yet to cause.
+  private var pendingCrashes = 0
   private var restartTimes: [NodeID: Duration] = [:]
   private var random: SplitMix64
 
@@ -133,10 +135,25 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
         kill(node)
         if restartTimes[node]! <= nodes.now { try restart(node) }
       }
+      if pendingCrashes > 0, nodes.nodes.allSatisfy(nodes.isUp), random.oneIn(20) {
+        let kind = random.pick([RuntimeAction.Kind.crash, .powerCut, .blackout])
+        try perform(RuntimeAction(kind: kind, time: nodes.now, seed: random.next()))
+        pendingCrashes -= 1
+      }
     }
   }
 
   // MARK: Stopping and restarting
+
+  /// Crashes random nodes in quick succession, and returns when all are running again.
+  func crashRepeatedly() async {
+    // A smaller disk may have shrunk below the size of its files, and then no node can start on it.
+    limitDisks(areEnlarged: true)
+    pendingCrashes = 12
+    while oracle.isPassing, pendingCrashes > 0 || !nodes.nodes.allSatisfy(nodes.isUp) {
+      await tasks.sleep(for: .milliseconds(50))
+    }
+  }
 
   /// Ends a node's process, if it is running, and schedules its restart.
   ///

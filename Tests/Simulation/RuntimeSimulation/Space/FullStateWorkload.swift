@@ -5,15 +5,21 @@ import RaftLogTesting
 
 /// Clients that fill `SmallDisks` with the state of an application.
 ///
-/// - A deletion never fails for lack of space, however useless it is.
+/// - A deletion never fails for lack of space, however useless it is, unless snapshots fail.
 /// - The retry of an executed command gets its output.
 /// - From every state, deleting the values makes writes resume.
 final class FullStateWorkload: Workload, @unchecked Sendable {
   typealias Cluster = RuntimeCluster<FullStateWorkload>
   typealias Node = ReplicatedStateMachine<Values>
 
+  /// Makes the snapshots of all nodes fail, as a state that cannot be encoded does.
+  final class SnapshotOutage: Error, @unchecked Sendable {
+    var isActive = false
+  }
+
   /// A list of values. A command that starts with `-` deletes as many as its second byte says.
   struct Values: StateMachine, Sendable {
+    let outage: SnapshotOutage
     private(set) var values: [Bytes] = []
 
     static func freesSpace(_ command: Bytes) -> Bool { command.first == UInt8(ascii: "-") }
@@ -29,7 +35,10 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
     }
 
     func snapshot() -> StateCapture {
-      { [values] writer in for value in values { try writer.write(record: value) } }
+      { [values, outage] writer in
+        if outage.isActive { throw outage }
+        for value in values { try writer.write(record: value) }
+      }
     }
 
     mutating func restore(from reader: inout StateReader) throws {
@@ -46,6 +55,7 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
   private let disks: SmallDisks
   private let valueBytes: Int
   private let padding: String
+  private let outage = SnapshotOutage()
   private var mayBeFull = true
   private var random: SplitMix64
 
@@ -59,7 +69,7 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
     let output = LogCodec<LogIndex>(encode: { Bytes("\($0)") }, decode: { LogIndex($0.text)! })
     let codec = CommandCodec(
       command: LogCodec<Bytes>(encode: { $0 }, decode: { $0 }), output: output)
-    return Node(Values(), codec: codec, configuration: configuration)
+    return Node(Values(outage: outage), codec: codec, configuration: configuration)
   }
 
   private func value(_ random: inout SplitMix64) -> Bytes {
@@ -102,6 +112,24 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
     [try await node.read { UInt64($0.values.count) }]
   }
 
+  private func deleteNothingWhileSnapshotsFail(on members: [NodeID], of cluster: Cluster) async {
+    outage.isActive = true
+    await withDiscardingTaskGroup { group in
+      for _ in 0..<random.pick([1, 4]) {
+        let node = cluster.nodes[random.pick(members)]
+        group.addTask { [outage, command = Bytes("-\0" + random.text(bytes: 20_000))] in
+          while outage.isActive {
+            _ = try? await node.perform(command)
+            await cluster.tasks.sleep(for: .milliseconds(100))
+          }
+        }
+      }
+      await cluster.tasks.sleep(for: .seconds(15))
+      outage.isActive = false
+    }
+    await cluster.tasks.sleep(for: .seconds(3))
+  }
+
   func checkIdleCluster(_ cluster: Cluster) throws {
     try cluster.onFullDisks { [self] members in
       let id = random.pick(members)
@@ -131,6 +159,8 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
           }
         }
       }
+      if random.oneIn(8) { await cluster.crashRepeatedly() }
+      if random.oneIn(4) { await deleteNothingWhileSnapshotsFail(on: members, of: cluster) }
       await cluster.require("writes do not resume after a deletion") {
         await write(on: id, of: cluster)
       }

@@ -293,6 +293,10 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
         await send([["DEL", "other"]], to: node)
         for _ in 0..<300 where oracle.isPassing { await send([["DEL", "missing"]], to: node) }
       }
+      if random.oneIn(8) {
+        await send([["DEL", "other"]], to: node)
+        await cluster.crashRepeatedly()
+      }
       await cluster.require("writes do not resume after a deletion") {
         await write(on: node, of: cluster)
       }
