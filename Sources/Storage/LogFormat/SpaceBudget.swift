@@ -57,6 +57,13 @@ package struct SpaceBudget: Sendable {
     }
   }
 
+  package enum SnapshotFailure: Sendable {
+    /// A deletion may make the state fit.
+    case noSpace
+    /// The snapshot keeps its space until the cause is gone.
+    case other
+  }
+
   /// What a log and its snapshots occupy, and what they may occupy.
   package struct Usage: Sendable {
     /// The limit for the log, and the limit for the log and the snapshots together.
@@ -77,7 +84,8 @@ package struct SpaceBudget: Sendable {
     package var nextSnapshotBytes: Int?
     /// Whether entries have been applied since the newest snapshot.
     package var hasNewState = false
-    package var hasSnapshotFailed = false
+    /// Why the last attempt at a snapshot failed, if it did.
+    package var snapshotFailure: SnapshotFailure?
     /// Whether a cleaner can move the live records of retained segments.
     package var hasCleaner = false
     /// The previous value of `SpaceReport.isFull`.
@@ -97,6 +105,8 @@ package struct SpaceBudget: Sendable {
   package let liveBytes: Int
   /// Whether a snapshot must free space, or show how much is needed, before it is due.
   package let needsSnapshot: Bool
+  /// Whether nothing can be reclaimed because of a `SnapshotFailure.other`.
+  package let isSnapshotBlocked: Bool
   /// How far the log must be allowed to exceed a lowered quota, so that the cleaner can shrink it.
   package let overdraftBytesMax: Int
   /// Whether nothing can be reclaimed without such an overdraft.
@@ -137,7 +147,7 @@ package struct SpaceBudget: Sendable {
     let diskFreeLater = disk - log - 2 * min(uncompressed, next)
     let isAutomatic = usage.nextSnapshotBytes != nil
     let snapshotGain = isAutomatic ? min(quotaFree, diskFreeLater) + released - free : 0
-    let takesSnapshots = isAutomatic && !usage.hasSnapshotFailed
+    let takesSnapshots = isAutomatic && usage.snapshotFailure == nil
     let withoutCleaning =
       free + total(.retained, \.paddingBytes) + (takesSnapshots ? snapshotGain + unapplied : 0)
     let cleans = takesSnapshots && usage.hasCleaner
@@ -165,7 +175,7 @@ package struct SpaceBudget: Sendable {
     needsSnapshot =
       isAutomatic && usage.hasNewState
       && (free < goal && snapshotGain >= step / 8 && !isCleaning
-        || isFull && (uncompressed > step / 4 && !isQuotaLower || usage.hasSnapshotFailed))
+        || isFull && (uncompressed > step / 4 && !isQuotaLower || !takesSnapshots))
     var report = SpaceReport()
     // Amounts below an eighth of a step are not reclaimed.
     (report.freeBytes, report.promisedBytes, report.stepBytes) = (free, goal - step / 4, step)
@@ -174,6 +184,8 @@ package struct SpaceBudget: Sendable {
     // Without a cleaner there is no overdraft, and only a deletion helps a log above its quota.
     report.unusedBytes =
       min(disk - log - newest, cleans ? quotaFree : .max) + excess - min(step, usage.stepBytesMin)
+    isSnapshotBlocked = isAutomatic && usage.hasNewState && usage.snapshotFailure == .other
+    if isSnapshotBlocked { report.keepRoomToResume() }
     let copies = usage.hasCleaner ? 3 : 2
     report.copies = isAutomatic && diskFree - line < copies * (quotaFree - line) ? copies : 1
     self.report = report

@@ -85,9 +85,13 @@ public struct SpaceReport: Hashable, Sendable {
   package mutating func assumeCleanerIsBlocked(for use: SpaceUse) {
     guard needsCleaning else { return }
     promisedBytes = freeBytes
+    if use == .deletion { keepRoomToResume() }
+  }
+
+  /// Keeps the last deletions out of the space that blocked snapshots and cleaning will need.
+  mutating func keepRoomToResume() {
     // The cleaner can fill a segment before it frees one, and must still have room to continue.
-    let cleanerRoom = 15 * stepBytes / 4
-    if use == .deletion { unusedBytes = min(unusedBytes, max(freeBytes - cleanerRoom, 0)) }
+    unusedBytes = min(unusedBytes, max(freeBytes - 15 * stepBytes / 4, 0))
   }
 
   /// Lends deletions half of the space for a reset. A leader does so at the start of its term, so a

@@ -119,8 +119,15 @@ import Testing
   }
 
   @Test func failedSnapshotPromisesNothingAndIsRepeated() {
-    let budget = budget(released: 58) { $0.hasSnapshotFailed = true }
+    let budget = budget(released: 58) { $0.snapshotFailure = .noSpace }
     #expect(budget.report.admission(of: .growth, bytes: 100) == .full && budget.needsSnapshot)
+  }
+
+  @Test(arguments: [SpaceBudget.SnapshotFailure.noSpace, .other])
+  func deletionsTakeTheSpaceOfASnapshotOnlyIfItDidNotFit(failure: SpaceBudget.SnapshotFailure) {
+    let report = budget(released: 61) { $0.snapshotFailure = failure }.report
+    #expect(
+      report.admission(of: .deletion, bytes: 100) == (failure == .other ? .full : .lastResort))
   }
 
   @Test(arguments: [false, true])

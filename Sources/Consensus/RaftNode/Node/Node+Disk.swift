@@ -82,7 +82,7 @@ extension Node {
     switch result {
     case .success(let bytes): state.snapshots.stage(uid, bytes: bytes, on: &state.snapshotLane)
     case .failure(let error):
-      schedule.didFail(at: now)
+      schedule.didFail((error as? StorageError)?.isOutOfSpace == true ? .noSpace : .other, at: now)
       handleSnapshotError(error)
       state.snapshots.discard(uid, on: &state.snapshotLane)
     }
@@ -91,7 +91,7 @@ extension Node {
   mutating func snapshotVerified(_ uid: UID, isValid result: Bool?) {
     let isValid = result == true
     if !isValid {
-      schedule.didFail(at: now)
+      schedule.didFail(.other, at: now)
       let problem = result == nil ? "could not be read" : "failed verification"
       state.report(.snapshotFailed("the snapshot file \(problem) after it was written"))
     }

@@ -211,7 +211,7 @@ package struct Node: ~Copyable {
       step(.applied(index, lastDataIndex: lastDataIndex))
       takeSnapshotIfDue()
     case .cleanerBlocked(let isBlocked): step(.cleanerBlocked(isBlocked))
-    case .captureFailed: schedule.didFail(at: now)
+    case .captureFailed: schedule.didFail(.other, at: now)
     case .unpinned:
       guard core.roleKind != .halted else { break }
       compact(on: .unpinned)
@@ -484,7 +484,7 @@ extension Node {
   /// See `RaftCore.isOutOfSpace`.
   package var isOutOfSpace: Bool { core.isOutOfSpace || engine.isManifestStalled }
   /// Whether snapshots are automatic, and the last one has not failed.
-  package var takesSnapshots: Bool { schedule.policy.isAutomatic && !schedule.hasFailed }
+  package var takesSnapshots: Bool { schedule.policy.isAutomatic && schedule.failure == nil }
   /// Whether a snapshot of the local state machine is in progress.
   package var isTakingSnapshot: Bool { snapshots.isTaking }
   /// Whether this node is a member of the cluster and has finished joining.

@@ -32,7 +32,7 @@ public struct SnapshotPolicy: Hashable, Sendable {
   public var entries: UInt64?
   /// The delay before a failed snapshot is retried. The default is 10 seconds.
   ///
-  /// The delay doubles with each consecutive failure, up to 10 minutes.
+  /// The delay doubles with each consecutive failure, up to 10 minutes, unless space is short.
   public var retryInterval = Duration.seconds(10)
   /// The number of entries to keep for lagging followers, counting back from the newest snapshot's
   /// last index. These entries let a follower catch up without a snapshot transfer. The default is
@@ -84,8 +84,8 @@ struct SnapshotSchedule {
   /// The growth of the log since the state was captured for the next snapshot.
   private var bytesSinceCapture = 0
   private var notBefore = Duration.zero
-  /// Whether the last attempt has failed, and the disk has not grown since.
-  private(set) var hasFailed = false
+  /// Why the last attempt has failed, unless the disk has grown since.
+  private(set) var failure: SpaceBudget.SnapshotFailure?
   /// The backoff to apply after the next failure.
   private var backoff: Duration
   private static let backoffMax = Duration.seconds(600)
@@ -115,21 +115,21 @@ struct SnapshotSchedule {
 
   mutating func didPublish() {
     bytesSinceSnapshot = bytesSinceCapture
-    (notBefore, hasFailed) = (.zero, false)
+    (notBefore, failure) = (.zero, nil)
     lastAttempt = nil
     backoff = policy.retryInterval
   }
 
   /// Delays the next snapshot after a failure. The delay grows exponentially, because on a nearly
   /// full disk each attempt writes a lot of data before it fails.
-  mutating func didFail(at now: Duration) {
-    (notBefore, hasFailed) = (now + backoff, true)
-    lastAttempt?.time = now
+  mutating func didFail(_ cause: SpaceBudget.SnapshotFailure, at now: Duration) {
+    (notBefore, failure) = (now + backoff, cause)
+    lastAttempt = (now, lastAttempt?.entries ?? 0, lastAttempt?.isRepeat ?? false)
     backoff = min(backoff * 2, Self.backoffMax)
   }
 
   /// Forgets a failure whose cause may be gone.
-  mutating func allowRetry() { if hasFailed { (notBefore, hasFailed) = (.zero, false) } }
+  mutating func allowRetry() { if failure != nil { (notBefore, failure) = (.zero, nil) } }
 
   /// Returns whether to request a snapshot now.
   ///
@@ -145,9 +145,9 @@ struct SnapshotSchedule {
   ///   - lastSnapshotBytes: The size of the last snapshot.
   ///   - retainsEntries: Whether the state machine retains entries.
   ///   - reclaimsSpace: Whether a snapshot is needed to delete released segments.
-  ///   - isUrgent: Whether the node is short of space. New entries, which may be deletions, then
-  ///     end the backoff. Each state gets two attempts, because the first competes with the release
-  ///     of the log's unused space.
+  ///   - isUrgent: Whether the node is short of space. The backoff then does not grow, and new
+  ///     entries, which may be deletions, end it. Each state gets two quick attempts, because the
+  ///     first competes with the release of the log's unused space.
   ///   - now: The current monotonic time.
   mutating func isDue(
     entries: UInt64, bytes: Int? = nil, lastSnapshotBytes: Int, retainsEntries: Bool,
@@ -157,7 +157,7 @@ struct SnapshotSchedule {
     let isUrgent = isUrgent && policy.isAutomatic
     if now < notBefore {
       guard isUrgent, let last = lastAttempt, now >= last.time + Self.urgentRetryInterval,
-        entries != last.entries || !last.isRepeat
+        entries != last.entries || !last.isRepeat || now >= last.time + policy.retryInterval
       else { return false }
     }
     // A snapshot does not shrink a retained log. It only shortens the replay at the next start.

@@ -153,7 +153,7 @@ extension Node {
         record.firstIndex > applied && !retainsAll
         ? .unapplied : last <= released || retention.firstIndex == nil ? .released : .retained
       var segment = SpaceBudget.Segment(state, bytes: density.fileBytes)
-      // Such a segment is never sealed, and so keeps its preallocated size.
+      // The last such segment keeps its preallocated size.
       if record.hasDiscardedTail, record.seal == nil, record.capacity > segment.bytes {
         (segment.bytes, segment.emptyBytes) = (record.capacity, record.capacity - segment.bytes)
       }
@@ -194,7 +194,7 @@ extension Node {
     // A snapshot during the replay at startup could miss the deletions at the end of the log.
     usage.hasNewState =
       applied > snapshotIndex ?? 0 && applied >= min(core.commitIndex, recoveredLastIndex)
-    (usage.hasSnapshotFailed, usage.wasFull) = (schedule.hasFailed, budget.report.isFull)
+    (usage.snapshotFailure, usage.wasFull) = (schedule.failure, budget.report.isFull)
     usage.hasCleaner = retention.liveData != nil
     usage.overdraftBytes = space.overdraftBytes
     space.budget = SpaceBudget(usage)
@@ -241,7 +241,8 @@ extension Node {
         ? (.quotaExceeded, "quota", "raise the quota") : (.diskFull, "disk", "add space")
       let message =
         "the live data takes \(budget.liveBytes) bytes, and the threshold of a \(limit) with "
-        + "\(budget.capacity) bytes is \(budget.thresholdBytes); delete data or \(remedy)"
+        + "\(budget.capacity) bytes is \(budget.thresholdBytes); "
+        + (budget.isSnapshotBlocked ? "fix the failing snapshots" : "delete data") + " or \(remedy)"
       state.report(.diskFull(LogError(code, message)))
     }
     step(.space(report))
@@ -283,7 +284,7 @@ extension Node {
     let slack = (core.roleKind == .leader ? min(step, usage.stepBytesMin) : step) / 2
     let reserved = usage.snapshotBytes + (usage.nextSnapshotBytes ?? 0) + slack
     let isBlocked =
-      usage.hasSnapshotFailed && engine.diskBytes + reserved > usage.capacity ?? .max
+      usage.snapshotFailure == .noSpace && engine.diskBytes + reserved > usage.capacity ?? .max
       || diskFull != nil && !isReclaiming
     // Only a later entry can help then. Space that has not been measured yet is for the snapshot.
     let disk = usage.capacity.map {
