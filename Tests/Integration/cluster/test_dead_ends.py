@@ -783,3 +783,30 @@ def test_node_joins_through_a_log_that_exceeds_its_quota(cluster, has_leader_joi
     delete_nothing(leader, 30 * MIB)
     leader.call("SET", "key", "value")
     assert join("--log-max", 16 * MIB).call("GET", "key") == "value"
+
+
+def test_crashes_during_cleaning_do_not_use_up_the_margin(network):
+    network.create(1, volume_bytes=256 * MIB)
+    node = network.start().leader()
+    call_each(node, (("XADD", "old", "*", "v", os.urandom(100_000)) for _ in range(1500)))
+    fill(node, lambda: [("XADD", "new", "*", "v", os.urandom(500_000))])
+    node.call("DEL", "new")
+
+    def segments():
+        return set(node.log.path.glob("*.wal"))
+
+    def is_large(segment):
+        with contextlib.suppress(FileNotFoundError):
+            return segment.stat().st_size > 3 * MIB
+
+    for _ in range(20):
+        # A crash wastes the most right after the cleaner has begun to fill a large segment.
+        known, deadline = segments(), time.monotonic() + 2
+        while time.monotonic() < deadline and not any(map(is_large, segments() - known)):
+            time.sleep(0.001)
+        time.sleep(0.012)
+        node.kill()
+        node.start()
+        network.wait_until_ready()
+    wait_for_space(node)
+    assert node.call("XLEN", "old") == 1500

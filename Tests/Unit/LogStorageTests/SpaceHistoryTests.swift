@@ -10,7 +10,7 @@ import Testing
 
 /// A random history of a standalone log on a small disk or quota. Sizes are a 16th of the defaults.
 ///
-/// - Trims, truncations and recoveries never fail.
+/// - Trims, truncations and recoveries never fail, and the cost of crashes does not add up.
 /// - From every state, deleting entries at either end makes appends resume.
 /// - The log has exactly the acknowledged entries.
 private final class SpaceHistory {
@@ -80,6 +80,10 @@ private final class SpaceHistory {
     }
     fixture.engine.limitSegments(freeBytes: disk.freeBytes)
     fixture.engine.checkActiveSegment(freeBytes: disk.freeBytes, snapshot: nil)
+    let wasteful = try fixture.engine.manifest.segments.count {
+      try $0.hasDiscardedTail && disk.open($0.fileName, .read).size() > $0.end!.offset
+    }
+    if wasteful > 1 { throw Violation(description: "\(wasteful) discarded tails take space") }
   }
 
   private func reopen(isEnlarged: Bool) throws {
@@ -198,7 +202,7 @@ private final class SpaceHistory {
 @Suite struct SpaceHistoryTests {
   /// The later seeds need the reserve, or repack a segment with a corrupt entry.
   @Test(arguments: Array(1...20) + [252, 728, 524, 944, 595, 674] as [UInt64])
-  func fullLogIsNoDeadEnd(seed: UInt64) throws {
-    try SpaceHistory(seed: seed).run()
+  func fullLogIsNoDeadEnd(seed: UInt64) {
+    #expect(throws: Never.self) { try SpaceHistory(seed: seed).run() }
   }
 }

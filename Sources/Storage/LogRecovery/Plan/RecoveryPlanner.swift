@@ -49,6 +49,7 @@ struct RecoveryPlanner {
     let wasClosed = state.isClosed
     let active = try recoverTail(using: &generator)
     dropSuperseded()
+    let shortening = shortenEarlierTails()
     apply(.opened(boot))
     state.epochs = evidence.epochs
     if !isMember { state.epochs.begin(boot.epochID(0), at: active.end.index + 1) }
@@ -68,6 +69,7 @@ struct RecoveryPlanner {
       votes.manifestEdit = position.number
       steps += RecoveryPlan.overwriteVotes(with: votes)
     }
+    steps += shortening
     try cleanUp()
     opened = OpenedLog(
       manifest: state, manifestPosition: position, hardState: votes.state,
@@ -176,6 +178,23 @@ struct RecoveryPlanner {
   private mutating func dropSuperseded() {
     let empty = state.segments.dropLast().filter(\.endsWithoutEntries)
     for record in empty.dropLast() { apply(.dropped(record.uid)) }
+  }
+
+  /// Returns the steps that free all discarded tails but the most recent, so that a crash loop does
+  /// not fill the disk. They must follow the new manifest, and need no sync: the next recovery would
+  /// repeat them.
+  private mutating func shortenEarlierTails() -> [DiskStep] {
+    var steps: [DiskStep] = []
+    for i in state.segments.indices.filter({ state.segments[$0].hasDiscardedTail }).dropLast() {
+      let record = state.segments[i]
+      guard let size = record.end?.offset,
+        let found = evidence.segments.first(where: { $0.record.uid == record.uid }),
+        found.record.hasDiscardedTail, found.header == .valid, found.fileBytes ?? 0 > size
+      else { continue }
+      state.segments[i].capacity = size
+      steps += [.truncate(record.fileName, to: size), .close(record.fileName)]
+    }
+    return steps
   }
 
   /// Plans the rewrite of both vote files and returns their resulting contents. Skips the rewrite
