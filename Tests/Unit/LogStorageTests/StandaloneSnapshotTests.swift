@@ -115,6 +115,41 @@ import Testing
     try await log.close()
   }
 
+  @Test(arguments: [SyncMode.always, .never], 0...3)
+  func logRecoversDuringAndAfterASaveThatBarelyFits(mode: SyncMode, extraEntries: Int) async throws
+  {
+    let capacity = 8 << 20
+    var options = LogOptions()
+    (options.engine.initialSegmentBytes, options.engine.reserveBytes) = (16 << 10, 32 << 10)
+    (options.engine.syncMode, options.engine.syncMarkerDelay) = (mode, .seconds(3600))
+    options.engine.manifestPreallocationBytes = 0
+    func open(_ disk: SharedDisk, seed: UInt64) throws -> SegmentedLog {
+      disk.withDisk { $0.capacity = capacity }
+      return try SegmentedLog.open(MeasuredDisk(disk), options: options, seed: seed)
+    }
+    let log = try open(disk, seed: 1)
+    var random = SplitMix64(seed: 1)
+    let noise = (0..<capacity).map { _ in UInt8(truncatingIfNeeded: random.next()) }
+    for _ in 0..<10 + extraEntries { try await log.append(noise[..<50_000]) }
+    let crashes = Mutex<[DiskState]>([])
+    disk.withDisk { $0.willMutate = { state in crashes.withLock { $0 = $0.suffix(15) + [state] } } }
+    let last = log.bounds.lastIndex
+    // The next segment may still be taking its space.
+    while await logError({
+      let bytes = disk.withDisk { Int($0.freeBytes) } - 10_000
+      try await log.saveSnapshot(through: last) { try $0.write(record: noise[..<bytes]) }
+    })?.code == .diskFull {}
+    for _ in 0..<extraEntries { _ = try? await log.append(noise[..<50_000]) }
+    try await log.close()
+    for state in crashes.withLock({ $0 }) {
+      let copy = SharedDisk()
+      copy.withDisk { $0.state = state }
+      let log = try open(copy, seed: 2)
+      #expect(log.bounds.lastIndex >= last)
+      try await log.close()
+    }
+  }
+
   @Test func stateThatGrowsUntilTheDiskIsFullCanAlwaysBeSaved() async throws {
     disk.withDisk { $0.capacity = 2 << 20 }
     var options = LogOptions.tiny

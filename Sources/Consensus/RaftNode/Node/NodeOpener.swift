@@ -183,14 +183,6 @@ package enum NodeOpener {
       return plan
     }
     try recovery?.snapshots.quarantineCorruptSnapshots(in: directory)
-    // No snapshot or transfer continues after a restart, and the budget counts their space as free.
-    for name in [SnapshotWriter.temporaryFileName, FileReceiver.file] {
-      do throws(StorageError) {
-        try directory.remove(name)
-      } catch {
-        if !error.isNotFound { reporter.report(warning: error) }
-      }
-    }
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
     engine.exemptNextSegmentFromQuota()
     let snapshot = recovery?.snapshot

@@ -40,5 +40,4 @@ package func isNodeFile(_ name: String) -> Bool {
   SegmentName(name) != nil || SnapshotName(name) != nil
     || DirectoryEvidence.FileNames.isAuxiliaryFile(name)
     || DirectoryEvidence.FileNames.isTemporary(name)
-    || name.hasPrefix("snapshot.") && name.hasSuffix(".tmp")
 }

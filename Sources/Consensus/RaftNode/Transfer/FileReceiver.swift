@@ -33,7 +33,7 @@ struct FileReceiver: ~Copyable {
   }
 
   /// The temporary file for incoming chunks, of segments as well as snapshots.
-  static let file = "snapshot.received.tmp"
+  static let file = DirectoryEvidence.FileNames.receivedFile
 
   /// The number of bytes to write between syncs of the incoming file. A single large sync at the
   /// end would delay both the log's own syncs and the completion of the transfer.

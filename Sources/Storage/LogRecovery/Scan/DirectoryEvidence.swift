@@ -149,6 +149,9 @@ extension DirectoryEvidence {
     /// The file that stores a node's state during cluster bootstrap.
     package static let bootstrap = "forming"
     package static let bootstrapTemporary = "forming.tmp"
+    /// The snapshot that is being written, and the snapshot or segment that is being received.
+    package static let takenSnapshot = "snapshot.taken.tmp"
+    package static let receivedFile = "snapshot.received.tmp"
     /// The subdirectory that exists until `restore` or `recover-quorum` has created the log.
     package static let staging = "restore.unfinished"
     package static func preallocated(_ number: UInt64) -> String { "spare-\(number)" }
@@ -158,14 +161,14 @@ extension DirectoryEvidence {
     package static func isTemporary(_ name: String) -> Bool {
       name == ManifestHeader.temporaryName || name == VoteFile.temporaryName
         || name == WatermarkRecord.temporaryName || name == bootstrapTemporary
-        || isPreallocated(name) || isTemporarySegment(name)
+        || isUnfinishedData(name)
     }
     /// Returns the temporary name of a segment that is being built or received.
     package static func temporary(_ segment: String) -> String { segment + temporarySuffix }
     /// Returns whether the log can run without creating the file `name`. If so, a directory or
     /// symbolic link with that name does not prevent the log from opening.
     static func isOptional(_ name: String) -> Bool {
-      name == reserve || name == headroom || isPreallocated(name) || isTemporarySegment(name)
+      name == reserve || name == headroom || isUnfinishedData(name)
     }
     package static func isAuxiliaryFile(_ name: String) -> Bool {
       name == lock || name == reserve || name == bootstrap || ManifestHeader.names.contains(name)
@@ -178,9 +181,10 @@ extension DirectoryEvidence {
 
     private static let temporarySuffix = ".tmp"
 
-    private static func isTemporarySegment(_ name: String) -> Bool {
-      name.hasSuffix(temporarySuffix)
-        && SegmentName(String(name.dropLast(temporarySuffix.count))) != nil
+    private static func isUnfinishedData(_ name: String) -> Bool {
+      name == takenSnapshot || name == receivedFile || isPreallocated(name)
+        || name.hasSuffix(temporarySuffix)
+          && SegmentName(String(name.dropLast(temporarySuffix.count))) != nil
     }
 
     package static func isPreallocated(_ name: String) -> Bool {

@@ -315,7 +315,7 @@ final class LogDriver: Sendable {
     state.withLock { $0.engine.checkActiveSegment(freeBytes: freeBytes, snapshot: $0.snapshot) }
   }
 
-  private var freeBytes: UInt64 { (try? directory().freeBytes) ?? .max }
+  var freeBytes: UInt64 { (try? directory().freeBytes) ?? .max }
 
   private func poison(afterDeletion error: StorageError) {
     let message =

@@ -58,17 +58,29 @@ extension LogEngine {
     -> Int
   {
     if segmentBytes > 0, segmentBytes <= allocator.exemptBytes { return 0 }
-    // Recovery may copy all that is written to one segment, and it rewrites the manifests.
-    let (rest, initial) = (
-      allocator.isAwaited ? 0 : appender.bytesFree, options.initialSegmentBytes
-    )
-    let copy =
-      reserve.bytes > 0 ? max(segmentBytes, rest, initial) + initial + manifestWriter.diskBytes : 0
+    let rest = allocator.isAwaited ? 0 : appender.bytesFree
     let truncation = min(segmentBytes, 8 * EngineOptions.segmentBytesMin)
-    let recovery = max(copy - (reserve.exists ? reserve.fileBytes : 0), truncation)
+    let recovery = max(recoveryBytes(copying: max(segmentBytes, rest)), truncation)
     guard let (index, snapshotBytes) = snapshot else { return segmentBytes + recovery }
     let written = max(index, firstIndex - 1) < writtenIndex ? bytes(after: index) : 0
     return segmentBytes + recovery + snapshotBytes + written + rest + segmentBytes
+  }
+
+  /// Returns the space beyond the reserve that recovery needs. It may copy all that is written to one
+  /// segment, and it rewrites the manifests.
+  private func recoveryBytes(copying bytes: Int) -> Int {
+    guard reserve.bytes > 0 else { return 0 }
+    let copy = max(bytes, options.initialSegmentBytes) + options.initialSegmentBytes
+    return copy + manifestWriter.diskBytes - (reserve.exists ? reserve.fileBytes : 0)
+  }
+
+  /// If recovery may lack the space to copy entries, queues a sync after which it has none to copy.
+  /// Later entries then need a new segment, and thus `requiredBytes`.
+  package mutating func keepRecoverable(freeBytes: UInt64) throws(LogError) -> Ticket? {
+    let bytes = max(appender.record.capacity, allocator.bytesMax)
+    guard freeBytes < recoveryBytes(copying: bytes) else { return nil }
+    finalSync = try sync()
+    return finalSync
   }
 
   /// Whether a standalone log may free more than a regular segment of deleted entries once its active

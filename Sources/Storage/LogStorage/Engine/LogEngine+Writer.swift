@@ -69,6 +69,12 @@ extension LogEngine {
     case .reset(let index, let term, let ticket):
       return resetJob(after: index, term: term, ticket)
     case .adopt(let segment, let ticket): return adoptJob(segment, ticket)
+    case .sync(let ticket) where ticket == finalSync:
+      guard appender.isSynced else { return syncJob(ticket: nil) }
+      guard !allocator.hasRequest else { return nil }
+      discardPreallocatedSegment()
+      (finalSync, appender.refusesEntries) = (nil, true)
+      return markerJob() ?? syncJob(ticket: ticket)
     case .sync(let ticket):
       return syncJob(ticket: ticket)
     case .close(let ticket):

@@ -111,6 +111,8 @@ package struct LogEngine: ~Copyable {
   /// The time at which the next sync marker is due, or `nil` if none is scheduled. The marker is
   /// written only if the write queue is empty.
   var markerDeadline: Duration?
+  /// The pending request of `keepRecoverable`.
+  var finalSync: Ticket?
   /// Without sync markers, only the watermark records that the last frame was synced.
   package var writesMarkers = true
   var lastWriteTime = Duration.zero

@@ -1,6 +1,7 @@
 package import LogBuffers
 package import LogFormat
 package import LogIO
+import LogRecovery
 
 /// Produces the disk steps that write a snapshot of the local state machine.
 ///
@@ -8,7 +9,7 @@ package import LogIO
 /// to apply entries. The writer streams the state and buffers only one chunk at a time. The steps
 /// from `finish()` sync the file, and must complete before the snapshot is reported as saved.
 package struct SnapshotWriter: Sendable {
-  package static let temporaryFileName = "snapshot.taken.tmp"
+  package static let temporaryFileName = DirectoryEvidence.FileNames.takenSnapshot
 
   /// The number of buffered bytes that triggers a write.
   ///
@@ -88,7 +89,7 @@ extension SnapshotWriter {
         throw error
       }
     }
-    try capture(&writer)
+    do { try capture(&writer) } catch { throw failure ?? error }
     // A block is missing if the capture ignored an error.
     if let failure { throw failure }
     try writer.flush()

@@ -101,15 +101,9 @@ package final class StandaloneSnapshots: Sendable {
     return finding
   }
 
-  /// Removes the file of an interrupted save. If a repair has left the log shorter than its
-  /// snapshot, this method also resets the log, so that new entries never reuse covered indices.
+  /// Resets a log that a repair has left shorter than its snapshot, so that new entries never reuse
+  /// covered indices.
   func recover() throws(LogError) {
-    let directory = try directory
-    do throws(StorageError) {
-      try directory.remove(SnapshotWriter.temporaryFileName)
-    } catch {
-      guard error.isNotFound else { throw LogError(error) }
-    }
     guard let newest else { return }
     try recordSnapshot(newest)
     guard newest.index > driver.state.withLock({ $0.engine.lastIndex }) else { return }
@@ -201,6 +195,10 @@ package final class StandaloneSnapshots: Sendable {
       let name = SnapshotName(index: index, term: term)
       do {
         try stage(name, capture, cancellation)
+        // Until the file is published, recovery can have its space.
+        try driver.performBlocking { [freeBytes = driver.freeBytes] engine throws(LogError) in
+          try engine.keepRecoverable(freeBytes: freeBytes) ?? 0
+        }
         try publish(name)
       } catch {
         remove(SnapshotWriter.temporaryFileName)
