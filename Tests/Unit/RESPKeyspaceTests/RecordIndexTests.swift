@@ -89,6 +89,16 @@ import Testing
     }
   }
 
+  @Test mutating func summaryMergesOnlySmallExtents() {
+    for _ in 0..<36_000 { _ = shell.run("XADD s * f v") }
+    let value = String(repeating: "x", count: 1 << 20)
+    for _ in 0..<12 { _ = shell.run("XADD s * f \(value)") }
+    let usage = shell.keyspace.logUsage
+    #expect(usage.extents.count > 4096 && usage.summary.count < 4096)
+    #expect(usage.summary.reduce(0) { $0 + $1.bytes } == usage.liveBytes)
+    #expect(usage.summary.map(\.bytes).max() == usage.extents.map(\.liveBytes).max())
+  }
+
   @Test(arguments: [1, 2] as [UInt64])
   func streamMatchesAnArray(seed: UInt64) throws {
     var model = Model(shell: shell, random: SplitMix64(seed: seed))

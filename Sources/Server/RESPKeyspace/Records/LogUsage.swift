@@ -27,7 +27,8 @@ package struct LogUsage: Sendable {
   package private(set) var addedBodyBytes = 0
   /// The sum of the changes to `liveBytes` since the last `summarize`.
   private var changedBytes = 0
-  /// The extents as of a recent entry, merged so that there are at most 4,096.
+  /// The extents as of a recent entry, merged up to a 16,384th of the live data. The budget treats
+  /// each as indivisible, and that share stays below a step even at LZ4's best ratio.
   package private(set) var summary: [(firstIndex: LogIndex, bytes: Int)] = []
   /// The garbage that had to move with the records of each extent. `summary` counts it as live until
   /// that extent changes. Snapshots omit it, which costs another move after a restart.
@@ -60,12 +61,14 @@ package struct LogUsage: Sendable {
   }
 
   mutating func summarize() {
-    let count = table.count / 4096 + 1
-    summary = stride(from: 0, to: table.count, by: count).map { i in
-      let sizes = table[i...].prefix(count).lazy.map { [gapBytes] in
-        $0.liveBytes + (gapBytes[$0.firstIndex] ?? 0)
+    summary = []
+    for extent in table {
+      let bytes = extent.liveBytes + (gapBytes[extent.firstIndex] ?? 0)
+      if let last = summary.last, last.bytes + bytes <= liveBytes >> 14 {
+        summary[summary.count - 1].bytes += bytes
+      } else {
+        summary.append((extent.firstIndex, bytes))
       }
-      return (table[i].firstIndex, sizes.reduce(0, +))
     }
     changedBytes = 0
   }
