@@ -153,7 +153,8 @@ package struct SpaceBudget: Sendable {
     let cleans = takesSnapshots && usage.hasCleaner
     let (cleaningGain, possibleGain) =
       cleans
-      ? Self.cleaningGain(usage.segments, free: withoutCleaning + excess, step: step) : (0, 0)
+      ? Self.cleaningGain(usage.segments, free: withoutCleaning, excess: excess, step: step)
+      : (0, 0)
     let attainable = withoutCleaning + cleaningGain
 
     isQuotaLower = quotaFree <= (takesSnapshots ? diskFreeLater : diskFree)
@@ -193,11 +194,13 @@ package struct SpaceBudget: Sendable {
 
   /// Returns the space that moving the live records would free, and how much more it may turn out to
   /// be. That stops at the first segment whose records do not fit.
-  private static func cleaningGain(_ segments: [Segment], free: Int, step: Int) -> (Int, Int) {
+  private static func cleaningGain(_ segments: [Segment], free: Int, excess: Int, step: Int) -> (
+    Int, Int
+  ) {
     let retained = segments.lazy.filter { $0.state == .retained }
     var (gain, doubtful) = (0, 0)
     for segment in retained {
-      let room = free + gain - SpaceUse.cleaning.reservedBytes(step: step)
+      let room = free + excess + gain - SpaceUse.cleaning.reservedBytes(step: step)
       guard segment.cleaningBytes(step: step) <= room else { break }
       gain += segment.packedBytes - segment.liveBytes
       // Moving an oversized segment also returns the space that is kept for that.
@@ -206,7 +209,10 @@ package struct SpaceBudget: Sendable {
     }
     // Cleaning always leaves a first segment that is partly moved, and doubt about the last.
     let remainder = min(retained.first.map { $0.bytes + $0.extentBytes } ?? 0, step)
-    return (max(gain - remainder, 0), max(doubtful - 2 * step, 0))
+    let certain = max(gain - remainder, 0)
+    // Close to the floor, deletions depend on even a small possible gain.
+    let needed = min(gain + doubtful - remainder, 5 * step - free) - certain
+    return (certain, max(doubtful - 2 * step, needed, 0))
   }
 
   // MARK: Decisions

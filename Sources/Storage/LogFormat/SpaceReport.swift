@@ -137,6 +137,10 @@ public struct SpaceReport: Hashable, Sendable {
         if use == .reset, pendingBytes + cost <= unusedBytes + Self.resetBytes {
           return .lastResort
         }
+        // Even below the floor, deletions must not outrun the reclamation of their own entries.
+        if use == .deletion, promisedBytes > 0, freeBytes - pendingBytes < promisedBytes {
+          return .wait
+        }
         // A large deletion may be useless, so it must leave room for smaller ones.
         return use == .deletion && pendingBytes + 4 * cost <= unusedBytes ? .lastResort : .full
       }

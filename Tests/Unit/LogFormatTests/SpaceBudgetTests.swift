@@ -78,6 +78,16 @@ import Testing
     }
   }
 
+  @Test func deletionsBelowTheFloorStillWaitForReclamation() {
+    let report = budget(live: log(live: 60), released: 2).report
+    #expect(!report.acceptsDeletions && report.admission(of: .deletion, bytes: 100) == .wait)
+  }
+
+  @Test func smallDoubtCountsCloseToTheFloor() {
+    let report = budget(live: log(live: 58) + [0.9, 0.9], compression: 50).report
+    #expect(report.needsCleaning && report.admission(of: .deletion, bytes: 100) == .wait)
+  }
+
   @Test func claimOutlastsDeliveriesAndResetOutlastsDeletions() {
     #expect(budget(live: log(live: 58)).report.admission(of: .claim, bytes: 100) == .accept)
     let report = budget(live: log(live: 63)).report

@@ -196,6 +196,10 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       guard case .array?? = replies.last else { break }
     }
     await send([read("holder"), ["XAUTOCLAIM", "other", "holders", "holder", "0", "0"]], to: node)
+    // The estimates have no slack left now, and garbage between compressible records distorts them.
+    for _ in 0..<60 where oracle.isPassing {
+      await send([["DEL"] + (0..<25).map { _ in random.text(bytes: 1000) }], to: node)
+    }
   }
 
   private func createGroups(on node: NodeID) async {
