@@ -2,15 +2,39 @@
 
 import json
 import shutil
+import time
+
+import pytest
 
 from harness.cluster import Node
-from harness.faults import flip_bits, overwrite
+from harness.faults import SlowDisk, flip_bits, overwrite
 from harness.process import Exit, raftlog
 
 
 def logged(node, *parts):
     """The log lines of `node` that contain all of `parts`."""
     return [line for line in node.stderr.splitlines() if all(part in line for part in parts)]
+
+
+@pytest.mark.linux
+def test_shutdown_during_a_snapshot_leaves_no_finding(cluster, fault_library):
+    node = cluster.start(size=1)[1]
+    node.stop()
+    disk = SlowDisk(fault_library, node.log.path)
+    node.start(env={**disk.env, "FAULT_FILES": "snapshot.taken.tmp"})
+    cluster.wait_until_ready()
+    assert node.call("SET", "key", "value") == "OK"
+    disk.hang()
+    with node.connection() as connection:
+        connection.send_command("RAFT", "SNAPSHOT")
+        cluster.wait_until((node.log.path / "snapshot.taken.tmp").exists, "the snapshot starts")
+    (node.log.path / "snapshot.received.tmp").write_bytes(b"part of a transfer")
+    node.process.terminate()
+    # This lets the log close first. The outcome must be the same if it does not.
+    time.sleep(1)
+    disk.delay(0)
+    assert node.wait() == Exit.OK
+    node.log.verify()
 
 
 def test_node_logs_recovery_finding(cluster):

@@ -609,6 +609,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       haltReason = fault
       failure = NodeError(haltReason)
     }
+    if failure == nil { io.logDidCloseCleanly() }
     finish(failure)
   }
 

@@ -1,6 +1,7 @@
 import LogBuffers
 import LogFormat
 import LogIO
+import LogRecovery
 import LogStorage
 import Raft
 import RaftNode
@@ -19,6 +20,7 @@ final class NodeIO: Sendable {
   let retryingDirectory: RetryingDirectory
   private let throttle: IOThrottle
   private let slowestWrite = Mutex<Duration?>(nil)
+  private let isClosedCleanly = Atomic(false)
   /// Indexed by `NodeLane.rawValue`.
   private let diskLanes: [DiskLane]
   /// The batch offsets of the segment that was last read for the state machine.
@@ -65,10 +67,19 @@ final class NodeIO: Sendable {
     diskLanes[NodeLane.capture.rawValue].cancelSnapshotWrites()
   }
 
-  /// Closes the files of all lanes. Call this only after the host has shut down.
+  func logDidCloseCleanly() { isClosedCleanly.store(true, ordering: .relaxed) }
+
+  /// Closes the files of all lanes, and deletes what a clean shutdown has left of a snapshot or a
+  /// transfer. Call this only after the host has shut down, while the directory is still locked.
   func closeFiles() {
     for lane in diskLanes { lane.closeFiles() }
     for cache in [applyBatchCache, readerBatchCache] { cache.clear() }
+    guard isClosedCleanly.exchange(false, ordering: .relaxed) else { return }
+    // Recovery deletes any file that remains, so this needs no sync and may fail.
+    for file in (try? directory.list()) ?? []
+    where DirectoryEvidence.FileNames.isUnfinishedData(file.name) {
+      try? directory.remove(file.name)
+    }
   }
 
   /// Closes the files of one lane, which must be the caller's. They are opened again when needed.

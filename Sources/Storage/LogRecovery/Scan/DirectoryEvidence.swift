@@ -181,7 +181,7 @@ extension DirectoryEvidence {
 
     private static let temporarySuffix = ".tmp"
 
-    private static func isUnfinishedData(_ name: String) -> Bool {
+    package static func isUnfinishedData(_ name: String) -> Bool {
       name == takenSnapshot || name == receivedFile || isPreallocated(name)
         || name.hasSuffix(temporarySuffix)
           && SegmentName(String(name.dropLast(temporarySuffix.count))) != nil
