@@ -181,8 +181,8 @@ struct RecoveryPlanner {
   }
 
   /// Returns the steps that free all discarded tails but the most recent, so that a crash loop does
-  /// not fill the disk. They must follow the new manifest, and need no sync: the next recovery would
-  /// repeat them.
+  /// not fill the disk. They must follow the new manifest. They sync, because the next recovery relies
+  /// on the freed space before it could repeat them.
   private mutating func shortenEarlierTails() -> [DiskStep] {
     var steps: [DiskStep] = []
     for i in state.segments.indices.filter({ state.segments[$0].hasDiscardedTail }).dropLast() {
@@ -192,7 +192,8 @@ struct RecoveryPlanner {
         found.record.hasDiscardedTail, found.header == .valid, found.fileBytes ?? 0 > size
       else { continue }
       state.segments[i].capacity = size
-      steps += [.truncate(record.fileName, to: size), .close(record.fileName)]
+      let name = record.fileName
+      steps += [.truncate(name, to: size), .sync(name), .close(name)]
     }
     return steps
   }
