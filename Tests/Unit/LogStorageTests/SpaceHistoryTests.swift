@@ -43,6 +43,7 @@ private final class SpaceHistory {
     do {
       for _ in 0..<40 { try act() }
       try checkProgress()
+      if isQuota { try fillBetweenCrashes() }
     } catch {
       let files = try disk.list().map { "\($0.name) \($0.size)" }
       throw Violation(description: "\(error); limit \(limit), quota \(isQuota); \(trace); \(files)")
@@ -58,9 +59,7 @@ private final class SpaceHistory {
     case 6:
       for _ in 0...random.below(8) {
         try append(batches: 1)
-        trace.append("crash")
-        disk = random.below(2) == 0 ? disk.afterPowerLoss() : disk.afterProcessCrash()
-        try open()
+        try crash()
       }
     case 7: try reopen(isEnlarged: isQuota && random.below(2) == 0)
     case 8: try corruptTrimmedEntry()
@@ -68,6 +67,24 @@ private final class SpaceHistory {
     case 10: idle()
     default: try checkProgress()
     }
+  }
+
+  private func crash() throws {
+    trace.append("crash")
+    disk = random.below(2) == 0 ? disk.afterPowerLoss() : disk.afterProcessCrash()
+    try open()
+  }
+
+  private func fillBetweenCrashes() throws {
+    // The log may still have a segment from the larger quota.
+    let bytesMax = max(limit, disk.usedBytes) + 4 * Self.step
+    for _ in 0..<20 {
+      try append(batches: 100)
+      try crash()
+    }
+    idle()
+    if disk.usedBytes > bytesMax { throw Violation(description: "crashes raise the quota") }
+    try checkProgress()
   }
 
   private func open() throws {
@@ -200,8 +217,8 @@ private final class SpaceHistory {
 }
 
 @Suite struct SpaceHistoryTests {
-  /// The later seeds need the reserve, or repack a segment with a corrupt entry.
-  @Test(arguments: Array(1...20) + [252, 728, 524, 944, 595, 674] as [UInt64])
+  /// The later seeds need the reserve, need unusual repacks, or lose power after freeing a tail.
+  @Test(arguments: Array(1...20) + [252, 728, 524, 944, 595, 674, 34, 379, 1806] as [UInt64])
   func fullLogIsNoDeadEnd(seed: UInt64) {
     #expect(throws: Never.self) { try SpaceHistory(seed: seed).run() }
   }

@@ -33,12 +33,16 @@ extension LogEngine {
     limitSegments(toBytes: SpaceBudget.stepBytes(of: capacity, atLeast: 0))
   }
 
-  /// Applies `requiredBytes` to the segment that recovery has left active. Otherwise each crash would
-  /// provide another one.
+  /// Applies the quota and `requiredBytes` to the segment that recovery has left active. Otherwise
+  /// each crash would provide another one.
   package mutating func checkActiveSegment(
     freeBytes: UInt64, snapshot: (index: LogIndex, bytes: Int)?
   ) {
-    if freeBytes < requiredBytes(adding: 0, snapshot: snapshot) { appender.refusesEntries = true }
+    // A segment from a larger quota must stay in use, because its successor may never fit beside it.
+    let exceedsQuota = remainingQuota < 0 && appender.bytesFree <= 2 * allocator.bytesMax
+    if exceedsQuota || freeBytes < requiredBytes(adding: 0, snapshot: snapshot) {
+      appender.refusesEntries = true
+    }
   }
 
   /// Returns the free space without which the driver of a standalone log must fail `job`.

@@ -136,16 +136,20 @@ struct Repacker: ~Copyable {
   /// Returns the ended segments whose dead bytes may be worth a copy. Only that shows their amount.
   ///
   /// They are an oversized segment in which the log starts, and the segments that a truncation or a
-  /// crash has cut, once those may waste more than two regular segments.
+  /// crash has cut, once those may waste more than two regular segments. A standalone log adds its
+  /// oversized sparse segments, so that appends wait for them instead of failing.
   func segmentsToShrink(_ manifest: ManifestState, segmentBytes: Int) -> [SegmentRecord] {
     let shrinksEnds = limits.shrinksEnds && deadBytesMax > max(2 * segmentBytes, paddingBytesMax)
     let shrinksStart = limits.shrinksStart && innerStart != nil && paddingBytesMax < .max
-    return manifest.segments.prefix(shrinksEnds ? .max : 1).filter {
+    let shrinksPadding = limits.committed == .max && hasExcess
+    return manifest.segments.prefix(shrinksEnds || shrinksPadding ? .max : 1).filter {
       guard let end = $0.end, end.index <= limits.committed, manifest.needs($0),
         !excluded.contains($0.uid)
       else { return false }
-      return shrinksEnds && $0.deadBytesMax > 0
-        || shrinksStart && $0.uid == manifest.segments[0].uid && end.offset / 2 > segmentBytes
+      if shrinksEnds, $0.deadBytesMax > 0 { return true }
+      guard end.offset / 2 > segmentBytes else { return false }
+      return shrinksStart && $0.uid == manifest.segments[0].uid
+        || shrinksPadding && $0.density?.isSparse == true
     }
   }
 
