@@ -233,7 +233,11 @@ struct Leader: ~Copyable {
       heartbeatDeadline = now + server.options.heartbeatInterval
       updateElectionTimeouts(&server)
       for i in peers.indices { handleHeartbeatTimer(i, &server) }
-      if let successor = successorWithSpace(server) { return .diskFull(successor: successor) }
+      if let successor = successorWithSpace(server) {
+        // The successor may hand the leadership back, because it is shutting down.
+        server.fullSince = now
+        return .diskFull(successor: successor)
+      }
       return promoteCaughtUpLearner(&server)
     }
     return nil
