@@ -109,7 +109,7 @@ package struct SpaceBudget: Sendable {
   package let isSnapshotBlocked: Bool
   /// How far the log must be allowed to exceed a lowered quota, so that the cleaner can shrink it.
   package let overdraftBytesMax: Int
-  /// Whether nothing can be reclaimed without such an overdraft.
+  /// Whether deliveries or cleaning have no room without such an overdraft.
   package let needsOverdraft: Bool
   private let segments: [Segment]
   /// The space that remains after the next snapshot has been written.
@@ -135,7 +135,8 @@ package struct SpaceBudget: Sendable {
     let excess = max((largest?.cleaningBytes(step: step) ?? 0) - 5 * step / 2, 0)
     let log = usage.overheadBytes + total(.retained) + released + unapplied + excess
     let (newest, next) = (usage.snapshotBytes, usage.nextSnapshotBytes ?? 0)
-    overdraftBytesMax = max(log + 7 * step - quota, 0)
+    // A full node repays only what exceeds its goal, which it could otherwise never reach.
+    overdraftBytesMax = max(log + (usage.wasFull ? 9 : 7) * step - quota, 0)
     let overdraft = min(usage.overdraftBytes, overdraftBytesMax)
     quotaFree = quota + overdraft - log
     // The snapshot after the next one must fit too.
@@ -160,7 +161,7 @@ package struct SpaceBudget: Sendable {
     isQuotaLower = quotaFree <= (takesSnapshots ? diskFreeLater : diskFree)
     capacity = isQuotaLower ? quota : disk
     liveBytes = capacity + overdraft - attainable
-    needsOverdraft = cleans && isQuotaLower && attainable < 5 * step
+    needsOverdraft = cleans && isQuotaLower && attainable < 27 * step / 4
     let isFull = attainable - overdraft < 10 * step + (usage.wasFull ? step / 2 : 0)
     // Snapshots are cheap, and start when half of the space for growth is used. Cleaning is cheaper
     // the later it starts. Both keep room for the largest request, if the live data allows it.

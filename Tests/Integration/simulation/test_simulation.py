@@ -44,6 +44,8 @@ def test_runtime_on_small_disks():
     simulate("runtime", "--seeds=1-200", "--small-disks")
     # A joining node fills its disk, and the next leader has compacted the initial configuration.
     simulate("runtime", "--seed=97000072", "--small-disks")
+    # A snapshot becomes due while segments that the node has merely kept take its space.
+    simulate("runtime", "--seed=125000189", "--small-disks")
 
 
 def test_backups(seeds):

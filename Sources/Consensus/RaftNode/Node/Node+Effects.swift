@@ -275,9 +275,7 @@ extension Node {
     let reclaimsSpace = hasRetainedEntries && reclaimableIndex != nil
     if reclaimsSpace { compactor.didFindReclaimableSegments(at: now) }
     // The budget counts on the space of the files that are being deleted.
-    if budget.isShort || budget.needsSnapshot,
-      engine.isFreeingSpace || state.snapshotLane.isRemovingFiles
-    {
+    if budget.isShort || budget.needsSnapshot || space.isYielding, isDeletingFiles {
       space.bytesUntilCheck = 0
       return
     }

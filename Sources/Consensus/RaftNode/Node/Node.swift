@@ -209,6 +209,7 @@ package struct Node: ~Copyable {
       state.applied = max(applied, index)
       limitRepacking()
       step(.applied(index, lastDataIndex: lastDataIndex))
+      if space.bytesUntilCheck <= 0 { checkSpace() }
       takeSnapshotIfDue()
     case .cleanerBlocked(let isBlocked): step(.cleanerBlocked(isBlocked))
     case .captureFailed: schedule.didFail(.other, at: now)

@@ -24,8 +24,12 @@ struct SpaceState {
   var hasWriteFailed = false
   /// See `SpaceBudget.overdraftBytesMax`. It falls as the log shrinks.
   fileprivate var overdraftBytes = 0
-  /// The overdraft after the replay, to which a node can return until it has enough space.
-  fileprivate var overdraftLimit: Int?
+  /// The most that the node may borrow, until it has enough space again.
+  fileprivate var overdraftLimit = 0
+  /// The last term in which this node, as the leader, has measured the entries of earlier terms.
+  fileprivate var admittingTerm: Term?
+  /// Whether files that no longer fit are being deleted.
+  fileprivate(set) var isYielding = false
   /// The room for deletions in a log that started above its quota and has no cleaner, as a limit on
   /// its size. It falls as the log shrinks.
   fileprivate var logBytesMax: Int?
@@ -71,6 +75,8 @@ extension Node {
     now < space.release.end && snapshotIndex ?? 0 < space.release.index
       || engine.shrinksStart && snapshots.newest?.boundary.index ?? 0 < releasedIndex
   }
+
+  var isDeletingFiles: Bool { engine.isFreeingSpace || state.snapshotLane.isRemovingFiles }
 
   /// Whether space may return without another entry.
   var isReclaiming: Bool {
@@ -192,24 +198,26 @@ extension Node {
     (usage.snapshotBytes, usage.nextSnapshotBytes) = (newestSnapshotBytes, nextSnapshotBytes)
     usage.savedSnapshotBytes = savedSnapshotBytes
     // A snapshot during the replay at startup could miss the deletions at the end of the log.
-    usage.hasNewState =
-      applied > snapshotIndex ?? 0 && applied >= min(core.commitIndex, recoveredLastIndex)
+    let hasReplayed = applied >= min(core.commitIndex, recoveredLastIndex)
+    usage.hasNewState = applied > snapshotIndex ?? 0 && hasReplayed
     (usage.snapshotFailure, usage.wasFull) = (schedule.failure, budget.report.isFull)
     usage.hasCleaner = retention.liveData != nil
     usage.overdraftBytes = space.overdraftBytes
     space.budget = SpaceBudget(usage)
-    if space.overdraftLimit == nil, retention.isReported, applied >= recoveredLastIndex {
-      space.overdraftLimit = budget.needsOverdraft ? budget.overdraftBytesMax : 0
-    }
-    if let limit = space.overdraftLimit, limit > 0 {
-      // Records that are deleted while they move can use up what remains of the overdraft.
-      if budget.needsOverdraft || diskFull != nil {
-        usage.overdraftBytes = limit
+    if retention.isReported, hasReplayed {
+      // A node must store what others have admitted. A leader does not borrow more for itself.
+      if space.admittingTerm != core.term {
+        space.overdraftLimit = max(space.overdraftLimit, budget.overdraftBytesMax)
+      }
+      if budget.needsOverdraft {
+        usage.overdraftBytes = space.overdraftLimit
         space.budget = SpaceBudget(usage)
       }
-      space.overdraftBytes = min(
-        usage.overdraftBytes, diskFull == nil ? budget.overdraftBytesMax : .max)
+      space.overdraftBytes = min(usage.overdraftBytes, budget.overdraftBytesMax)
       if space.overdraftBytes == 0, !budget.isShort { space.overdraftLimit = 0 }
+      if core.roleKind == .leader, core.terms.term(at: applied) == core.term {
+        space.admittingTerm = core.term
+      }
     }
     space.neededLogBytes = usage.segments.reduce(0) { $0 + $1.bytes }
     return usage
@@ -295,7 +303,7 @@ extension Node {
       space.logBytesMax ?? (engine.diskBytes > quota ? .max : 0), engine.diskBytes + 4 * step)
     space.logBytesMax = limit
     state.engine.diskBytesMax = min(
-      disk ?? .max, retainsAll ? max(quota, limit) : quota + space.overdraftBytes)
+      disk ?? .max, retainsAll ? max(quota, limit) : space.overdraftBytes > 0 ? .max : quota)
     if budget.isShort { state.engine.dropSupersededSegments() }
     // Only a segment that has ended can be deleted.
     let active = usage.segments[usage.segments.count - 2]
@@ -325,7 +333,9 @@ extension Node {
     if isNearlyFull, repairer.corruptSnapshot == nil, snapshots.olderBytes > budget.toleranceBytes {
       state.snapshots.removeObsolete(logStart: .max, on: &state.snapshotLane)
     }
-    if isLowOnSpace || wasHolding || sender.isHolding { takeSnapshotIfDue() }
+    let wasYielding = space.isYielding
+    space.isYielding = (wasYielding || isNearlyFull) && isDeletingFiles
+    if isLowOnSpace || wasYielding || wasHolding || sender.isHolding { takeSnapshotIfDue() }
   }
 
   /// Gives all space that the log can spare to the snapshot that is about to be written.

@@ -95,7 +95,8 @@ public struct EngineOptions: Sendable {
   /// Actual disk usage can be higher. The quota does not limit the data that crash recovery copies
   /// (at most one segment), the temporary file of a manifest rewrite, repair or repack, or the
   /// `quarantine/` directory, which the log never empties. A log can also exceed its quota while it
-  /// frees space: by a segment of 16 KiB, or while a server moves its records after a reduction.
+  /// frees space, by a segment of 16 KiB. A server also stores the stream records that were accepted
+  /// under a larger quota, whether that was its earlier one or is that of a majority.
   public var bytesMax: Int?
   /// The padding that the log tolerates before it repacks segments. The default is 4 MiB.
   ///

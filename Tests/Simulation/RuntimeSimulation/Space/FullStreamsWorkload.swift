@@ -1,10 +1,12 @@
 import LogBuffers
 import LogFormat
+import LogIO
 import RESPCodec
 import RESPKeyspace
 import RESPServer
 import RaftLog
 import RaftLogTesting
+import SimulatedIO
 
 /// Redis clients that fill `SmallDisks` with records and strings, and then delete, drain and read.
 ///
@@ -48,6 +50,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   private var kept: [StreamID: UInt64] = [:]
   private var stringCount = 0
   private var mayBeFull = true
+  /// What the nodes add to their quota when they start.
+  private var extraQuota = 0
   private var random: SplitMix64
 
   init(_ plan: RuntimePlan, _ disks: SmallDisks, _ oracle: RuntimeOracle, seed: UInt64) {
@@ -61,7 +65,9 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   }
 
   func makeNode(_ configuration: NodeConfiguration) -> Node {
-    Node(configuration: configuration, extentBytes: SmallDisks.stepBytes / 4)
+    var configuration = configuration
+    configuration.options.engine.bytesMax? += extraQuota
+    return Node(configuration: configuration, extentBytes: SmallDisks.stepBytes / 4)
   }
 
   func didStart(_ node: Node, on host: SimulatedHost) {
@@ -303,6 +309,53 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       }
       await cluster.require("writes do not resume after a deletion") {
         await write(on: node, of: cluster)
+      }
+      if disks.isQuota, !disks.hasSmallerDisk, !disks.hasLargerDisk, random.oneIn(3) {
+        await lowerQuota(of: members, cluster, &random)
+      }
+    }
+  }
+
+  /// Fills a raised quota, and lowers it again in a rolling restart under writes.
+  private func lowerQuota(of members: [NodeID], _ cluster: Cluster, _ random: inout SplitMix64)
+    async
+  {
+    func restart(_ node: NodeID) async {
+      let old = cluster.nodes[node]
+      old.stop()
+      await cluster.require("node \(node) does not restart") { cluster.nodes[node] !== old }
+      cluster.nodes.heal()
+      await cluster.tasks.sleep(for: .seconds(1))
+    }
+    func fill(requests: Int) async {
+      for _ in 0..<requests where oracle.isPassing {
+        guard await append(to: members.last!, &random) else { break }
+      }
+    }
+    extraQuota = random.pick([2, 3, 4, 5, 12, 20]) * SmallDisks.stepBytes
+    for node in members { await restart(node) }
+    await createGroups(on: members[0])
+    await fill(requests: random.pick([50, 500]))
+    (extraQuota, mayBeFull) = (0, true)
+    for node in members {
+      if node == cluster.lastLeader, random.oneIn(2) {
+        // The next leader truncates these entries.
+        cluster.nodes.isolate(node)
+        await withDiscardingTaskGroup { group in
+          for _ in 0..<8 { group.addTask { await self.send([["DEL", "missing"]], to: node) } }
+        }
+      }
+      await restart(node)
+      await fill(requests: 100)
+      await deleteNothing(on: members.last!, &random)
+    }
+    await work(on: members[0])
+    for node in members {
+      await cluster.require("node \(node) does not recover from a lowered quota") {
+        guard await write(on: node, of: cluster),
+          let files = try? cluster.nodes[diskOf: node].list()
+        else { return false }
+        return files.reduce(0) { $0 + (SegmentName($1.name) == nil ? 0 : $1.size) } <= disks.bytes
       }
     }
   }
