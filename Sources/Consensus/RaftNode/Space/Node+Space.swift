@@ -213,6 +213,11 @@ extension Node {
         usage.overdraftBytes = space.overdraftLimit
         space.budget = SpaceBudget(usage)
       }
+      if usage.overdraftBytes > 0, usage.wasFull, !budget.report.isFull {
+        // Growth must not get the larger overdraft of a full node.
+        usage.wasFull = false
+        space.budget = SpaceBudget(usage)
+      }
       space.overdraftBytes = min(usage.overdraftBytes, budget.overdraftBytesMax)
       if space.overdraftBytes == 0, !budget.isShort { space.overdraftLimit = 0 }
       if core.roleKind == .leader, core.terms.term(at: applied) == core.term {
