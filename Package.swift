@@ -174,6 +174,7 @@ let package = Package(
       "SimulatedIO", "SimulatedStorage", arguments, system),
     module(
       "Tests/Simulation/RuntimeSimulation", "CLogSeed", "LogArchive", "LogBuffers", "LogFormat",
+      "LogIO",
       "LogRecovery", "LogStorage", "RESPCodec", "RESPKeyspace", "RESPServer", "Raft", "RaftLog",
       "RaftLogTesting", "RaftNode", "RaftSimulation", "SimulatedIO", "SimulatedStorage", logging,
       nio("NIOCore"),

@@ -52,9 +52,11 @@ def test_compose_services_form_a_cluster(network):
     network.wait_until(lambda: all(map(is_healthy, services)), "all health checks pass")
     write(network, network[1], "value")
     assert read(network, network[2]) == "value"
-    network[2].stop()
-    network[3].stop()
-    network.wait_until(lambda: not is_healthy("node1"), "the health check fails without a quorum")
+    # A leader archives its last entries when it stops, but not when it loses its quorum.
+    network.leader().stop()
+    network.running[0].stop()
+    last = f"node{network.running[0].id}"
+    network.wait_until(lambda: not is_healthy(last), "the health check fails without a quorum")
     assert "SET" in run("walinspect", "dump", "archive/main", "--key", "key").stdout
 
 
