@@ -87,6 +87,7 @@ def unmergeable_records():
 
 @pytest.mark.parametrize("tool", [None, "restore", "recover-quorum"])
 @pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.extended
 def test_records_do_not_grow_when_they_are_rewritten(cluster, tool, is_shared):
     mib, commands = (16, shared_event) if is_shared else (48, unmergeable_records().__next__)
     node = cluster.start("--log-max", mib * MIB, size=1)[1]
@@ -201,6 +202,7 @@ def number():
     return int.from_bytes(os.urandom(7), "little") + 1
 
 
+@pytest.mark.extended
 def test_records_with_generated_ids_do_not_grow_when_they_are_moved(cluster):
     node = cluster.start("--log-max", 16 * MIB, size=1)[1]
     ids = itertools.chain((f"{number()}-{number()}" for _ in range(4000)), itertools.repeat("*"))
@@ -354,6 +356,7 @@ def test_segments_and_records_from_a_larger_quota_can_be_moved(cluster, record_b
     wait_for_space(node)
 
 
+@pytest.mark.extended
 def test_compressed_segment_from_a_larger_quota_can_be_moved(cluster):
     node = cluster.start("--log-max", 4096 * MIB, size=1)[1]
     for _ in range(1200):
@@ -505,6 +508,7 @@ def test_capacity_follows_the_quota_of_the_user(cluster, scratch):
     )
 
 
+@pytest.mark.extended
 def test_padding_between_compressed_records_is_not_live_data(cluster):
     node = cluster.start("--log-max", 32 * MIB, size=1)[1]
 
@@ -753,6 +757,7 @@ def test_large_delivery_is_not_starved_by_deletions(network):
 
 
 @pytest.mark.parametrize("quota", [(), ("--log-max", 16 * MIB)], ids=["disk", "quota"])
+@pytest.mark.extended
 def test_follower_repacks_the_retained_entries_that_follow_a_snapshot(network, quota):
     network.create(3, volume_bytes=32 * MIB)
     leader = network.start(*quota).leader()

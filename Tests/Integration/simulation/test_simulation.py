@@ -14,7 +14,9 @@ pytestmark = pytest.mark.slow
 
 
 def simulate(*arguments):
-    return run("raftlog-sim", *arguments, timeout=3600)
+    # CI runs these beside the other tests, and Linux may schedule whole sessions (autogroups).
+    nice = '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec "$@"'
+    return run("sh", "-c", nice, "-", "raftlog-sim", *arguments, timeout=2 * 3600)
 
 
 @pytest.fixture
@@ -31,6 +33,7 @@ def test_clusters(seeds):
 
 
 @pytest.mark.extended
+@pytest.mark.long
 def test_clusters_reach_every_coverage_point(seeds, scale):
     simulate("cluster", seeds(scale(2500, extended=5000)), "--require-coverage")
 
@@ -40,8 +43,9 @@ def test_runtime(seeds, scale):
     simulate("runtime", seeds(scale(900, extended=5000)), "--require-coverage")
 
 
-def test_runtime_on_small_disks():
-    simulate("runtime", "--seeds=1-200", "--small-disks")
+def test_runtime_on_small_disks(seed, scale):
+    quarter = f"{seed % 4 * 50 + 1}-{seed % 4 * 50 + 50}"
+    simulate("runtime", "--seeds", scale(quarter, extended="1-200"), "--small-disks")
     # A joining node fills its disk, and the next leader has compacted the initial configuration.
     simulate("runtime", "--seed=97000072", "--small-disks")
     # A snapshot becomes due while segments that the node has merely kept take its space.
