@@ -53,6 +53,7 @@ private final class LogSpaceHistory {
     do {
       for _ in 0..<16 { try await act() }
       try await checkProgress()
+      if isQuota, cluster.nodes.count > 1 { try await lowerQuotaOfLaggingNode() }
     } catch {
       let files = try cluster.nodes.map { try cluster[diskOf: $0].list().map(\.size) }
       throw Violation(description: "\(error); limit \(limit), quota \(isQuota); \(trace); \(files)")
@@ -73,6 +74,27 @@ private final class LogSpaceHistory {
     case 9: try await shareDisksWithGreedyProcess()
     default: try await checkProgress()
     }
+  }
+
+  /// A node must fetch more than its quota before it can help to commit a trim.
+  private func lowerQuotaOfLaggingNode() async throws {
+    isEnlarged = true
+    try restart(cluster.nodes)
+    cluster.isolate(3)
+    cluster.advance(by: .seconds(5))
+    for i in 0..<limit / 25_000 {
+      let value = Blobs.set(i, bytes: 50_000)
+      entries.append((try await request(on: 1) { try await $0.append(value) }, value))
+    }
+    isEnlarged = false
+    try restart(cluster.nodes)
+    cluster.heal()
+    cluster.isolate(2)
+    cluster.advance(by: .seconds(20))
+    let index = entries.removeFirst().index + 1
+    try await request(on: 3) { try await $0.trim(before: index) }
+    cluster.heal()
+    try await checkProgress()
   }
 
   /// Tries to fill most of the log with one append, and then the rest.

@@ -30,7 +30,7 @@ struct SpaceState {
   fileprivate var admittingTerm: Term?
   /// Whether files that no longer fit are being deleted.
   fileprivate(set) var isYielding = false
-  /// The room for deletions in a log that started above its quota and has no cleaner, as a limit on
+  /// The room for deletions in a log that is above its quota and has no cleaner, as a limit on
   /// its size. It falls as the log shrinks.
   fileprivate var logBytesMax: Int?
   /// The last `NodeEvent.releaseSpace`: the entry that a snapshot must cover, and when it expires.
@@ -304,11 +304,16 @@ extension Node {
       min($0, SpaceBudget.unlimited) - (isBlocked ? usage.snapshotBytes - step : reserved)
     }
     let quota = usage.quota ?? .max
+    // A follower must store the retained entries that others have admitted, or it never sees their
+    // deletion. The quota delays it only while it reclaims space.
+    let mustExceed =
+      diskFull != nil && core.roleKind != .leader && retention.firstIndex != nil && !isReclaiming
+      && !isDeletingFiles && usage.snapshotFailure == nil
     let limit = min(
       space.logBytesMax ?? (engine.diskBytes > quota ? .max : 0), engine.diskBytes + 4 * step)
-    space.logBytesMax = limit
-    state.engine.diskBytesMax = min(
-      disk ?? .max, retainsAll ? max(quota, limit) : space.overdraftBytes > 0 ? .max : quota)
+    space.logBytesMax = mustExceed ? nil : limit
+    let allowed = retainsAll ? max(quota, limit) : space.overdraftBytes > 0 ? .max : quota
+    state.engine.diskBytesMax = min(disk ?? .max, mustExceed ? .max : allowed)
     if budget.isShort { state.engine.dropSupersededSegments() }
     // Only a segment that has ended can be deleted.
     let active = usage.segments[usage.segments.count - 2]

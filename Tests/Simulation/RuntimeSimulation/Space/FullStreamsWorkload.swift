@@ -349,6 +349,16 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       await fill(requests: 100)
       await deleteNothing(on: members.last!, &random)
     }
+    if members.count >= 3, let node = members.first(where: { $0 != cluster.lastLeader }) {
+      // This node needs a snapshot, and more retained records than its quota holds.
+      cluster.nodes.isolate(node)
+      for _ in 0..<8 { await deleteNothing(on: members.last { $0 != node }!, &random) }
+      if random.oneIn(2) { await restart(node) }
+      cluster.nodes.heal()
+      await cluster.require("node \(node) does not catch up under a lowered quota") {
+        (try? await servers.request(["XLEN", "kept"], to: node)?.number) != nil
+      }
+    }
     await work(on: members[0])
     for node in members {
       await cluster.require("node \(node) does not recover from a lowered quota") {
