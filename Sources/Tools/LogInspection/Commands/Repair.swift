@@ -207,6 +207,22 @@ struct Repair: InspectCommand {
 
   private func execute(_ plan: RepairPlan, in directory: any StorageDirectory) throws {
     try ReadLedger.current?.requireConsistency()
+    // The backups of a repair that fails would take the space that recovery needs.
+    var needed = 0
+    for step in plan.steps {
+      switch step {
+      case .copy(let name, let offset, _):
+        needed += ((try? directory.open(name, .read).size()) ?? offset) - offset
+      case .create(_, let zeros): needed += zeros
+      default: break
+      }
+    }
+    if case let free = directory.freeBytes, free < needed {
+      throw CommandFailure(
+        .diskFull,
+        "the repair needs \(needed) bytes, and \(free) are free; add space, or repair a copy of "
+          + "the directory on another disk")
+    }
     let progress = ProgressLine("repairing")
     var executor = DiskExecutor(directory: directory)
     for (i, step) in plan.steps.enumerated() {
