@@ -5,12 +5,13 @@ import hashlib
 import os
 import shutil
 import signal
+import subprocess
 
 import pytest
 
 from harness.durability import CLEAN_OR_RECOVERABLE, StreamingWriter, check_entries
 from harness.log import Log
-from harness.process import Exit, kill_children, raftlog, run, run_as_root, unavailable
+from harness.process import Exit, kill_children, raftlog, run, run_as_root, spawn, unavailable
 
 pytestmark = [
     pytest.mark.linux,
@@ -122,3 +123,30 @@ def test_log_can_be_trimmed_after_crashes_have_filled_the_disk(disk, count, size
     assert is_full and stored * size > 1_400_000
     raftlog("trim", "--data", log, "--through", stored)
     log.append(["more"])
+
+
+def test_stalled_reader_does_not_keep_the_space_of_a_trimmed_log(disk):
+    log, stored = Log(disk / "log"), 0
+    (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - 24 * MIB))
+    # The padding of these writes makes the log repack them.
+    writer = log.writer()
+    while index := writer.try_send(os.urandom(2100).hex()):
+        stored = index
+    writer.wait()
+    reader = spawn("raftlog", "read", "--data", log, stdout=subprocess.PIPE)
+    assert reader.stdout.read(1)
+    raftlog("trim", "--data", log, "--through", stored)
+    assert shutil.disk_usage(disk).free > 14 * MIB
+
+
+def test_repair_without_room_for_its_backups_changes_nothing(disk):
+    log = Log(disk / "log")
+    log.append(["first"])
+    with log.segments()[0].open("r+b") as segment:
+        segment.write(b"damage")
+    (disk / "ballast").write_bytes(bytes(shutil.disk_usage(disk).free - MIB // 2))
+    before = log.fingerprint()
+    run("walinspect", "repair", log, "--apply", status=Exit.NO_SPACE)
+    assert log.fingerprint() == before
+    (disk / "ballast").unlink()
+    run("walinspect", "repair", log, "--apply")

@@ -422,7 +422,7 @@ struct KnownBugTests {
     let active = plan.opened.active
     #expect(active.record.uid != log.segment.header.uid)
     #expect(active.record.durableThrough == active.end.ordinal && active.end.index == 3)
-    let name = active.record.fileName
+    let name = DirectoryEvidence.FileNames.temporary(active.record.fileName)
     let writes = plan.steps.indices.filter { i in
       if case .write(name, _, at: _, trailingZeros: _) = plan.steps[i] { true } else { false }
     }

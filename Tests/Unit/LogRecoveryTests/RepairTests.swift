@@ -663,8 +663,8 @@ struct RepairTests {
     #expect(copy != log.segment.name)
     var executor = DiskExecutor(directory: log.disk)
     for step in plan.steps {
-      if case .rename = step { break }
       try executor.run(step)
+      if case .rename(_, copy) = step { break }
     }
     #expect(try log.disk.list().contains { $0.name == copy })
     return (log, copy)

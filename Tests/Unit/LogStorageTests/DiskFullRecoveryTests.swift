@@ -4,6 +4,7 @@ import LogIO
 import LogRecovery
 import LogStorage
 import SimulatedIO
+import SimulatedStorage
 import SystemPackage
 import TestSupport
 import Testing
@@ -113,6 +114,96 @@ extension SimulatedDisk {
     #expect(opened.active.end.index == 1)
     #expect(opened.reserveBytes == nil)
     #expect(try fixture.disk.size(of: "reserve") == nil)
+  }
+
+  @Test func reserveTakesBackWhatRecoveryLeaves() throws {
+    let disk = try makeUnclosedLog(reserve: 2 * Self.segmentBytes).disk
+    disk.capacity = try disk.usedBytes - Self.segmentBytes
+    let fixture = try EngineFixture(on: disk, seed: 3) { $0.reserveBytes = 2 * Self.segmentBytes }
+    var driver = SynchronousDriver(directory: disk, onFailure: .reportToEngine)
+    while try driver.runNextJob(of: &fixture.engine) {}
+    #expect(try disk.size(of: "reserve") ?? 0 > Self.segmentBytes)
+  }
+
+  /// The older manifests describe a tail that recovery has freed.
+  @Test func manifestRollbackAfterRecoveryOnScarceSpaceIsRefused() throws {
+    let disk = try makeUnclosedLog(reserve: 0).disk
+    let old = disk.afterProcessCrash()
+    disk.capacity = try 2 * disk.usedBytes
+    _ = try EngineFixture(on: disk, seed: 3)
+    #expect(try disk.usedBytes < old.usedBytes)
+    for name in ["MANIFEST-0", "MANIFEST-1"] {
+      let file = try old.open(name, .read)
+      try disk.remove(name)
+      try disk.open(name, .create).write(file.read(file.size(), at: 0), at: 0)
+    }
+    let error = #expect(throws: LogError.self) { try EngineFixture(on: disk, seed: 5) }
+    #expect(error?.findings.contains { $0.verdict == .corruptManifest } == true)
+  }
+
+  @Test func readerTellsAMovedTailFromCorruption() throws {
+    let disk = try makeUnclosedLog(reserve: 0).disk
+    let view = try #require(LogView(try StableScan(disk)))
+    disk.capacity = try 2 * disk.usedBytes
+    _ = try EngineFixture(on: disk, seed: 3)
+    let error = #expect(throws: LogError.self) { try view.replay { _ in true } }
+    #expect(error?.storageError?.wasDeletedByWriter == true)
+  }
+
+  @Test func scanThatOverlapsRecoveryMissesNoEntry() throws {
+    /// Runs recovery between the measurement of the segment and the read of its frames.
+    final class Racing: ForwardingDirectory, @unchecked Sendable {
+      final class File: ForwardingFile {
+        let (file, owner): (any StorageFile, Racing)
+        init(_ file: any StorageFile, _ owner: Racing) { (self.file, self.owner) = (file, owner) }
+        func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
+          if offset + count > Layout.segmentHeader { owner.recover.take()?() }
+          return try file.read(count, at: offset)
+        }
+      }
+      let directory: any StorageDirectory
+      var recover: (() -> Void)?
+      init(_ disk: SimulatedDisk) {
+        directory = disk
+        recover = { #expect(throws: Never.self) { try EngineFixture(on: disk, seed: 3) } }
+      }
+      func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
+        let file = try directory.open(name, access)
+        return SegmentName(name) == nil ? file : File(file, self)
+      }
+    }
+    let disk = try makeUnclosedLog(reserve: 0).disk
+    disk.capacity = try 2 * disk.usedBytes
+    let racing = Racing(disk)
+    #expect(LogView(try StableScan(racing))?.lastIndex == 1)
+    #expect(racing.recover == nil)
+  }
+
+  @Test(arguments: [false, true])
+  func powerFailureDuringRecoveryTakesNoSpace(isAmbiguous: Bool) throws {
+    let fixture = try makeUnclosedLog(reserve: 0)
+    let disk = fixture.disk
+    if isAmbiguous {
+      let file = try disk.open(fixture.engine.manifest.segments[0].fileName, .update)
+      try file.write(Bytes("K"), at: Layout.segmentHeader + Layout.frameHeader + Layout.bodyHeader)
+      try file.sync()
+    }
+    func quarantined(_ disk: SimulatedDisk) -> Int {
+      disk.state.entries.keys.count { $0.hasPrefix("quarantine/") }
+    }
+    var (states, random) = ([DiskState](), SplitMix64(seed: 1))
+    disk.willMutate = { states.append($0) }
+    _ = try EngineFixture(on: disk, seed: 3)
+    #expect(quarantined(disk) == (isAmbiguous ? 1 : 0))
+    for state in states {
+      let images = CrashImages(
+        state: state, directory: .ordered, allowsGarbage: false, exhaustiveMax: 3)
+      for _ in 0..<20 {
+        let crashed = SimulatedDisk(images.randomImage(using: &random).state)
+        _ = try EngineFixture(on: crashed, seed: 5)
+        try #require(quarantined(crashed) == quarantined(disk))
+      }
+    }
   }
 
   @Test func manifestRewriteWaitsForAReserveThatIsBeingCreated() throws {

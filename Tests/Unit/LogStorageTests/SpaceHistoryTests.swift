@@ -43,7 +43,7 @@ private final class SpaceHistory {
     do {
       for _ in 0..<40 { try act() }
       try checkProgress()
-      if isQuota { try fillBetweenCrashes() }
+      try isQuota ? fillBetweenCrashes() : crashWhenFull()
     } catch {
       let files = try disk.list().map { "\($0.name) \($0.size)" }
       throw Violation(description: "\(error); limit \(limit), quota \(isQuota); \(trace); \(files)")
@@ -84,6 +84,29 @@ private final class SpaceHistory {
     }
     idle()
     if disk.usedBytes > bytesMax { throw Violation(description: "crashes raise the quota") }
+    try checkProgress()
+  }
+
+  /// Crashes after the last append that fits, and after each of the truncations that follow.
+  private func crashWhenFull() throws {
+    let entry = noise[0..<Self.step * (1 + random.below(6)) / 2]
+    trace.append("fill with \(entry.count)")
+    var image = disk.afterProcessCrash()
+    while (try? wait(for: fixture.engine.append([entry]).ticket)) != nil {
+      payloads.append(entry)
+      image = disk.afterProcessCrash()
+    }
+    disk = image
+    for _ in 0..<3 {
+      let used = disk.usedBytes
+      disk = disk.afterProcessCrash()
+      try open()
+      // The next snapshot may need the free space.
+      if disk.usedBytes > used + Self.step / 2 {
+        throw Violation(description: "a crash takes space")
+      }
+      try delete(min(payloads.count, 1), atStart: false)
+    }
     try checkProgress()
   }
 

@@ -76,8 +76,7 @@ extension RecoveryPlanner {
   }
 
   /// Copies the valid batches above `durableThrough` to a new active segment. The earlier batches are
-  /// copied too if their frames total at most `options.fullCopyBytesMax`. The old file is left
-  /// unchanged for later inspection.
+  /// copied too if their frames total at most `options.fullCopyBytesMax`.
   ///
   /// If the old segment ends before the compaction point, nothing is copied and all existing
   /// segments are dropped.
@@ -113,13 +112,14 @@ extension RecoveryPlanner {
       salt: generator.next(), sequence: lastSequence,
       firstIndex: previous.index + 1, previousTerm: previous.term)
     let copy = try copyBatches(tail, to: header)
-    let capacity = max(
-      options.segmentBytes, Layout.roundUpToPage(copy.end.offset + options.segmentBytes / 4))
+    let roomy = max(options.segmentBytes, copy.end.offset + options.segmentBytes / 4)
+    let capacity = Layout.roundUpToPage(isSpaceScarce ? copy.end.offset + 3 * Layout.page : roomy)
     let next = SegmentRecord(header: header, capacity: capacity, durableThrough: copy.end.ordinal)
-    steps.append(.create(next.fileName, zeros: capacity))
-    steps.append(.write(next.fileName, header.encoded(), at: 0))
-    for chunk in copy.chunks { steps.append(.write(next.fileName, chunk.bytes, at: chunk.offset)) }
-    steps += [.sync(next.fileName), .syncDirectory(nil)]
+    // Under its final name, a torn copy would be kept as an orphan, in the way of the next copy.
+    let file = DirectoryEvidence.FileNames.temporary(next.fileName)
+    steps += [.create(file, zeros: capacity), .write(file, header.encoded(), at: 0)]
+    for chunk in copy.chunks { steps.append(.write(file, chunk.bytes, at: chunk.offset)) }
+    steps += [.sync(file), .rename(file, to: next.fileName), .syncDirectory(nil)]
 
     apply(.added(next))
     return ActiveSegment(

@@ -17,6 +17,9 @@ struct RecoveryPlanner {
   let lastEditNumber: UInt64
   /// The log to produce if a cluster member is starting, which may require changes beyond the tail.
   let member: MemberLog?
+  /// Whether the recovery of a standalone log must return the space that it takes, because the next
+  /// recovery or snapshot may need it. A node has its `SpaceBudget` for that.
+  let isSpaceScarce: Bool
   var state: ManifestState
   var lastSequence: UInt64
 
@@ -32,6 +35,9 @@ struct RecoveryPlanner {
     self.state = state
     self.member = member
     lastEditNumber = lastEdit
+    isSpaceScarce =
+      !options.isMember && !evidence.isClusterMember
+      && directory.freeBytes / 4 < evidence.files.reduce(0) { $0 &+ $1.size }
     // Find the highest sequence number in use, ignoring `quarantine/`. A new segment may therefore
     // get the same number as a quarantined file. This is harmless: segments are identified by UID,
     // and `quarantineName` adds a suffix if a name is already taken.
@@ -49,7 +55,7 @@ struct RecoveryPlanner {
     let wasClosed = state.isClosed
     let active = try recoverTail(using: &generator)
     dropSuperseded()
-    let shortening = shortenEarlierTails()
+    let shortening = shortenTails()
     apply(.opened(boot))
     state.epochs = evidence.epochs
     if !isMember { state.epochs.begin(boot.epochID(0), at: active.end.index + 1) }
@@ -62,9 +68,9 @@ struct RecoveryPlanner {
     // Seal only after the manifest is durable. The edit that ended a segment may have been only in
     // the page cache, and a footer in a segment that has not ended looks like corruption.
     if sealEndedSegments() { position = rewriteManifests(number: lastEditNumber + 2) }
-    if isMember {
-      // Record the edit that contains this boot before any peer sees the boot. If the manifests are
-      // later replaced by older copies, recovery detects it and does not reuse a boot counter.
+    if isMember || !shortening.isEmpty {
+      // Record the edit, so that recovery detects a later rollback of the manifests. It would otherwise
+      // reuse a boot counter that a peer has seen, or look for entries in a tail that is gone.
       votes.generation += 1
       votes.manifestEdit = position.number
       steps += RecoveryPlan.overwriteVotes(with: votes)
@@ -118,7 +124,14 @@ struct RecoveryPlanner {
     guard !tails.isEmpty else { return }
     steps.append(.makeDirectory(quarantine))
     for (file, offset) in tails {
-      let copy = try directory.quarantineName("\(file).from-\(offset).boot-\(boot.counter)")
+      let name = "\(file).from-\(offset).boot-\(boot.counter)"
+      // An interrupted recovery may have made this copy, and left no room for another.
+      if let saved = try? contents(of: "\(quarantine)/\(name)", from: 0),
+        saved == (try? contents(of: file, from: offset))
+      {
+        continue
+      }
+      let copy = try directory.quarantineName(name)
       // Copy to a temporary name, so that the next attempt deletes a copy that filled the disk.
       let temporary = DirectoryEvidence.FileNames.temporary(file)
       steps += [
@@ -126,6 +139,11 @@ struct RecoveryPlanner {
       ]
     }
     steps += [.syncDirectory(quarantine), .syncDirectory(nil)]
+  }
+
+  private func contents(of name: String, from offset: Int) throws -> Bytes {
+    let file = try directory.open(name, .read)
+    return try file.read(max(file.size() - offset, 0), at: offset)
   }
 
   private mutating func rewriteManifests(number: UInt64) -> ManifestPosition {
@@ -180,16 +198,18 @@ struct RecoveryPlanner {
     for record in empty.dropLast() { apply(.dropped(record.uid)) }
   }
 
-  /// Returns the steps that free all discarded tails but the most recent, so that a crash loop does
-  /// not fill the disk. They must follow the new manifest. They sync, because the next recovery relies
-  /// on the freed space before it could repeat them.
-  private mutating func shortenEarlierTails() -> [DiskStep] {
+  /// Returns the steps that free the discarded tails, so that a crash loop does not fill the disk. The
+  /// most recent tail stays unless space is scarce. The steps must follow the new manifest. They sync,
+  /// because the next recovery relies on the freed space before it could repeat them.
+  private mutating func shortenTails() -> [DiskStep] {
     var steps: [DiskStep] = []
-    for i in state.segments.indices.filter({ state.segments[$0].hasDiscardedTail }).dropLast() {
+    let cut = state.segments.indices.filter { state.segments[$0].hasDiscardedTail }
+    for i in cut.dropLast(isSpaceScarce ? 0 : 1) {
       let record = state.segments[i]
       guard let size = record.end?.offset,
         let found = evidence.segments.first(where: { $0.record.uid == record.uid }),
-        found.record.hasDiscardedTail, found.header == .valid, found.fileBytes ?? 0 > size
+        found.record.hasDiscardedTail || isSpaceScarce, found.header == .valid,
+        found.fileBytes ?? 0 > size
       else { continue }
       state.segments[i].capacity = size
       let name = record.fileName

@@ -1,3 +1,4 @@
+import LogBuffers
 import LogFormat
 import LogIO
 import Synchronization
@@ -9,6 +10,32 @@ final class RetainingDirectory: ForwardingDirectory {
     var files: [SegmentName: any StorageFile] = [:]
     /// Whether the scan is still running, so that any segment may be needed.
     var isScanning = true
+    /// The last segment of the finished scan.
+    var active: SegmentEvidence?
+  }
+
+  /// Tells a tail that crash recovery has moved since the scan from one that is missing.
+  private final class ActiveFile: ForwardingFile {
+    let file: any StorageFile
+    private let owner: RetainingDirectory
+
+    init(_ file: any StorageFile, of owner: RetainingDirectory) {
+      (self.file, self.owner) = (file, owner)
+    }
+
+    func read(_ count: Int, at offset: Int) throws(StorageError) -> Bytes {
+      let bytes = try file.read(count, at: offset)
+      if bytes.count < count { _ = try size() }
+      return bytes
+    }
+
+    func size() throws(StorageError) -> Int {
+      let size = try file.size()
+      guard let active = owner.state.withLock({ $0.active }),
+        owner.hasMovedTail(of: active, size: size)
+      else { return size }
+      throw StorageError(reclaimed: "\(owner.path)/\(active.record.fileName)")
+    }
   }
 
   private let filesMax = DescriptorLimit.current / 8
@@ -18,13 +45,20 @@ final class RetainingDirectory: ForwardingDirectory {
   init(_ directory: any StorageDirectory) { self.directory = directory }
 
   /// Closes the files that the writer will not repack, so that compaction can free their space.
-  func finishScan(of manifest: ManifestState?) {
+  ///
+  /// The others may take a 32nd of the capacity, because only the process that deletes a file can
+  /// take its space back from a stalled reader.
+  func finishScan(of segments: [SegmentEvidence]) {
     var candidates: Set<SegmentName> = []
-    for segment in manifest?.segments ?? []
-    where segment.density?.isSparse != false || segment.purpose == .repacked {
-      candidates.insert(segment.name)
+    var room = segments.reduce(Int(freeBytes / 32)) { $0 + ($1.fileBytes ?? 0) / 32 }
+    for segment in segments.reversed()
+    where segment.record.density?.isSparse != false || segment.record.purpose == .repacked {
+      room -= segment.fileBytes ?? 0
+      if room < 0 { break }
+      candidates.insert(segment.record.name)
     }
     state.withLock { state in
+      state.active = segments.last ?? state.active
       state.files = state.files.filter { candidates.contains($0.key) }
       state.isScanning = false
     }
@@ -45,8 +79,13 @@ final class RetainingDirectory: ForwardingDirectory {
     guard access == .read, let segment = SegmentName(name) else {
       return try directory.open(name, access)
     }
+    let file = try open(segment)
+    return state.withLock { $0.active?.record.name } == segment ? ActiveFile(file, of: self) : file
+  }
+
+  private func open(_ segment: SegmentName) throws(StorageError) -> any StorageFile {
     do {
-      let file = try directory.open(name, access)
+      let file = try directory.open(segment.description, .read)
       state.withLock { state in
         guard state.isScanning else { return }
         state.files[segment] = file
@@ -67,6 +106,15 @@ final class RetainingDirectory: ForwardingDirectory {
       error.wasDeletedByWriter = true
       throw error
     }
+  }
+
+  /// Returns whether crash recovery has shortened a scanned segment to `size`.
+  func hasMovedTail(of segment: SegmentEvidence, size: Int) -> Bool {
+    guard segment.isActive, size < segment.record.capacity, let current = currentSegments() else {
+      return false
+    }
+    return current.first { $0.uid == segment.record.uid }?.hasDiscardedTail
+      ?? (size <= segment.scan?.end.offset ?? 0)
   }
 
   func currentSegments() -> [SegmentRecord]? {

@@ -50,6 +50,13 @@ public struct StableScan: Sendable {
       let diagnosis = Diagnosis(
         try DirectoryEvidence.collect(
           directory, depth: depth, isLive: wasLive, progress: progress))
+      // A file that shrinks during the scan seems to end cleanly.
+      if attempt < Self.attemptsMax, let last = diagnosis.evidence.segments.last,
+        let size = try? directory.open(last.record.fileName, .read).size(),
+        retaining.hasMovedTail(of: last, size: size)
+      {
+        continue
+      }
       if diagnosis.findings.isEmpty {
         self.init(diagnosis, [], isLive: wasLive, retaining)
         return
@@ -94,7 +101,7 @@ public struct StableScan: Sendable {
   private init(
     _ diagnosis: Diagnosis, _ findings: [Finding], isLive: Bool, _ retaining: RetainingDirectory
   ) {
-    retaining.finishScan(of: diagnosis.evidence.manifest?.state)
+    retaining.finishScan(of: diagnosis.evidence.segments)
     self.retaining = retaining
     self.diagnosis = diagnosis
     self.findings = findings
@@ -109,7 +116,7 @@ public struct StableScan: Sendable {
   }
 
   /// Closes the files of `retainingDirectory`, so that a long-lived reader does not hold their space.
-  package func closeRetainedFiles() { retaining.finishScan(of: nil) }
+  package func closeRetainedFiles() { retaining.finishScan(of: []) }
 
   /// Returns whether a manifest or vote file has changed since `evidence` was collected.
   package static func hasChanged(

@@ -134,7 +134,9 @@ package struct LogEngine: ~Copyable {
     epochs = opened.manifest.epochs
     repacker = Repacker(opened, options: options)
     watermarkWriter = WatermarkWriter(opened, interval: options.watermarkInterval)
-    reserve = SpaceReserve(bytes: options.reserveBytes, existingBytes: opened.reserveBytes)
+    reserve = SpaceReserve(
+      bytes: options.reserveBytes, existingBytes: opened.reserveBytes,
+      takesRemainder: !opened.isClusterMember && opened.boot.counter > 1)
     allocator = SegmentAllocator(options: options, lastSequence: opened.lastSequence, seed: seed)
     // A node reads its newest entries from its own cache, which also has the unwritten ones.
     tailCache = TailCache(bytesMax: opened.isClusterMember ? 0 : options.tailCacheBytesMax)

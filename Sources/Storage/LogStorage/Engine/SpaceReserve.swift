@@ -36,8 +36,9 @@ struct SpaceReserve: ~Copyable {
   ///   - bytes: The configured size.
   ///   - existingBytes: The size of the file that recovery found. A file of a different size is
   ///     incomplete or was created with other options, so it is recreated.
-  init(bytes: Int, existingBytes: Int?) {
-    (self.bytes, fileBytes) = (bytes, bytes)
+  ///   - takesRemainder: Whether a missing file takes what is left, if it does not fit.
+  init(bytes: Int, existingBytes: Int?, takesRemainder: Bool) {
+    (self.bytes, fileBytes, isOwedSpace) = (bytes, bytes, takesRemainder && existingBytes != bytes)
     state = existingBytes == bytes ? .held : .missing
   }
 

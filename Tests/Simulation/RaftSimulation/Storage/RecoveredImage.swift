@@ -17,6 +17,10 @@ struct RecoveredImage {
     _ disk: SimulatedDisk, options: EngineOptions, seed: UInt64
   ) throws(SimulationFailure) -> RecoveredImage {
     let plan: RecoveryPlan
+    // Recovery takes other steps when space is scarce.
+    let (capacity, used) = (disk.capacity, disk.usedBytes)
+    if seed % 2 == 1, used > options.segmentBytes { disk.capacity = capacity ?? 5 * used - 1 }
+    defer { disk.capacity = capacity }
     do {
       plan = try LogOpener.open(disk, options: options, seed: seed, reporter: .silent)
     } catch {
