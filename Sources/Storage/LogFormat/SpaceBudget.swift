@@ -103,6 +103,8 @@ package struct SpaceBudget: Sendable {
   package let capacity: Int, isQuotaLower: Bool
   /// The part of `capacity` that cannot be reclaimed. On a disk, it includes two snapshots.
   package let liveBytes: Int
+  /// The value of `liveBytes` above which growth is rejected.
+  package let thresholdBytes: Int
   /// Whether a snapshot must free space, or show how much is needed, before it is due.
   package let needsSnapshot: Bool
   /// Whether nothing can be reclaimed because of a `SnapshotFailure.other`.
@@ -139,13 +141,17 @@ package struct SpaceBudget: Sendable {
     overdraftBytesMax = max(log + (usage.wasFull ? 9 : 7) * step - quota, 0)
     let overdraft = min(usage.overdraftBytes, overdraftBytesMax)
     quotaFree = quota + overdraft - log
+    // A quota must not lower the floor of the disk, because the data outlives the quota.
+    let diskStep = Self.stepBytes(of: disk - usage.overheadBytes, atLeast: usage.stepBytesMin)
+    let diskExcess = max(SpaceUse.deletion.reservedBytes(step: diskStep - step) - excess, 0)
     // The snapshot after the next one must fit too.
-    diskFree = disk - log - next - max(newest, next - released)
+    diskFree = disk - diskExcess - log - next - max(newest, next - released)
     let free = min(quotaFree, diskFree)
+    let cleanerBytes = excess + min(quotaFree - free, diskExcess)
 
     // The next snapshot may turn out to be no larger than the newest.
     let uncompressed = newest + usage.savedSnapshotBytes
-    let diskFreeLater = disk - log - 2 * min(uncompressed, next)
+    let diskFreeLater = disk - diskExcess - log - 2 * min(uncompressed, next)
     let isAutomatic = usage.nextSnapshotBytes != nil
     let snapshotGain = isAutomatic ? min(quotaFree, diskFreeLater) + released - free : 0
     let takesSnapshots = isAutomatic && usage.snapshotFailure == nil
@@ -154,13 +160,14 @@ package struct SpaceBudget: Sendable {
     let cleans = takesSnapshots && usage.hasCleaner
     let (cleaningGain, possibleGain) =
       cleans
-      ? Self.cleaningGain(usage.segments, free: withoutCleaning, excess: excess, step: step)
+      ? Self.cleaningGain(usage.segments, free: withoutCleaning, excess: cleanerBytes, step: step)
       : (0, 0)
     let attainable = withoutCleaning + cleaningGain
 
     isQuotaLower = quotaFree <= (takesSnapshots ? diskFreeLater : diskFree)
     capacity = isQuotaLower ? quota : disk
-    liveBytes = capacity + overdraft - attainable
+    liveBytes = (isQuotaLower ? quota + overdraft : disk - diskExcess) - attainable
+    thresholdBytes = (isQuotaLower ? quota : disk - diskExcess) - 10 * step
     needsOverdraft = cleans && isQuotaLower && attainable < 27 * step / 4
     let isFull = attainable - overdraft < 10 * step + (usage.wasFull ? step / 2 : 0)
     // Snapshots are cheap, and start when half of the space for growth is used. Cleaning is cheaper
@@ -182,7 +189,7 @@ package struct SpaceBudget: Sendable {
     // Amounts below an eighth of a step are not reclaimed.
     (report.freeBytes, report.promisedBytes, report.stepBytes) = (free, goal - step / 4, step)
     (report.isFull, report.needsCleaning) = (isFull, needsCleaning)
-    report.cleanerBytes = excess
+    report.cleanerBytes = cleanerBytes
     // Without a cleaner there is no overdraft, and only a deletion helps a log above its quota.
     report.unusedBytes =
       min(disk - log - newest, cleans ? quotaFree : .max) + excess - min(step, usage.stepBytesMin)
@@ -218,8 +225,6 @@ package struct SpaceBudget: Sendable {
 
   // MARK: Decisions
 
-  /// The value of `liveBytes` above which growth is rejected.
-  package var thresholdBytes: Int { capacity - 10 * report.stepBytes }
   /// Whether requests wait, or soon will, until space has been reclaimed.
   package var isShort: Bool { report.isFull || report.freeBytes < report.promisedBytes }
   /// The disk space for the temporary file of a repack.

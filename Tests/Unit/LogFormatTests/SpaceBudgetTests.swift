@@ -56,6 +56,20 @@ import Testing
     #expect(report.needsCleaning == row.cleans)
   }
 
+  /// A restore does not know the quota either.
+  @Test(arguments: [64, 100, 256, 4096], [0, 20])
+  func quotaDoesNotMoveTheFloorOfTheDisk(disk: Int, live: Int) {
+    for snapshot in 0..<disk / 2 {
+      let accepts = [32 * Self.step, nil].map { quota in
+        budget(live: log(live: live)) {
+          ($0.quota, $0.capacity) = (quota, disk * Self.step)
+          ($0.snapshotBytes, $0.nextSnapshotBytes) = (snapshot * Self.step, snapshot * Self.step)
+        }.report.admission(of: .deletion, bytes: 100) == .accept
+      }
+      #expect(accepts[0] == accepts[1], "a snapshot of \(snapshot) steps")
+    }
+  }
+
   /// A request that waits for space that nothing reclaims would wait forever.
   @Test(arguments: [false, true], [false, true])
   func everyWaitHasARemedy(isQuota: Bool, hasCleaner: Bool) {
