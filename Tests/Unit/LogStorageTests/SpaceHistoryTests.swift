@@ -12,7 +12,7 @@ import Testing
 ///
 /// - Trims, truncations and recoveries never fail, and the cost of crashes does not add up.
 /// - From every state, deleting entries at either end makes appends resume.
-/// - The log has exactly the acknowledged entries.
+/// - The log has exactly the acknowledged entries, also after a replacement has failed.
 private final class SpaceHistory {
   struct Violation: Error, CustomStringConvertible { let description: String }
 
@@ -131,6 +131,23 @@ private final class SpaceHistory {
     try wait(for: fixture.engine.close())
     self.isEnlarged = isEnlarged
     try open()
+    try replaceLastEntry()
+  }
+
+  /// Replaces the last entry, if the conditions for a single write hold.
+  private func replaceLastEntry() throws {
+    let (active, last) = (fixture.engine.manifest.active!, fixture.engine.lastIndex)
+    let free = active.capacity - fixture.engine.density(of: active).fileBytes
+    guard last >= max(active.firstIndex, firstIndex), free >= 6 * Layout.page else { return }
+    trace.append("replace")
+    let ticket = try fixture.engine.replace(after: last - 1, with: [noise[0..<10]]).ticket
+    repeat {
+      if fixture.engine.writtenIndex != last { throw Violation(description: "half a replacement") }
+    } while fixture.engine.durableTicket < ticket && runJob()
+    do {
+      try wait(for: ticket)
+      payloads[payloads.count - 1] = noise[0..<10]
+    } catch let error as LogError where [.diskFull, .quotaExceeded].contains(error.code) {}
   }
 
   /// Runs a job of either lane, and returns whether there was one.

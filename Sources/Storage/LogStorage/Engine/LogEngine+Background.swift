@@ -63,7 +63,8 @@ extension LogEngine {
   mutating func acquireSegment(requiredBytes bytes: Int, freesSpace: Bool = false)
     -> PreallocatedSegment?
   {
-    let neededBytes = SegmentAllocator.minimumBytes(forBatchOf: bytes)
+    // A roll that leads to a deletion must not fail for lack of space. A large batch rolls again.
+    let neededBytes = SegmentAllocator.minimumBytes(forBatchOf: freesSpace ? Layout.page : bytes)
     if let segment = allocator.preallocated, segment.bytes >= neededBytes { return segment }
     discardPreallocatedSegment()
     let minimumBytes = Layout.roundUpToPage(neededBytes)

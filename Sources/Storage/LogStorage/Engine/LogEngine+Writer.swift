@@ -53,10 +53,20 @@ extension LogEngine {
     case .batch, .encoded:
       if appender.refusesEntries { return rollJob(requiredBytes: item.batchBytes!) }
       return frameJob(requiredBytes: item.batchBytes!, truncateAfter: nil)
-    case .truncate(let index, let ticket):
+    case .truncate(let index, let isReplacement, let ticket):
       if index < appender.record.previousIndex { return truncateSegmentsJob(after: index, ticket) }
-      if let bytes = queue.second?.batchBytes, activeSegmentTakesBatch(of: bytes) {
-        return frameJob(requiredBytes: bytes, truncateAfter: index)
+      if let bytes = queue.second?.batchBytes, activeSegmentHasSpace(for: bytes) {
+        if !appender.refusesEntries {
+          return frameJob(requiredBytes: bytes, truncateAfter: index, withBatch: true)
+        }
+        if isReplacement, index < appender.end.index {
+          // One frame keeps a replacement atomic. It needs the same new segment as an append.
+          guard acquireSegment(requiredBytes: bytes, freesSpace: rollFreesSpace) != nil else {
+            return flushManifestJob()
+          }
+          appender.isEnding = true
+          return frameJob(requiredBytes: bytes, truncateAfter: index, withBatch: true)
+        }
       }
       if index == appender.end.index { return syncJob(ticket: ticket) }
       // Write the truncation in its own frame. Either no batch follows it in the queue, or that
@@ -90,7 +100,9 @@ extension LogEngine {
   ///
   /// In `SyncMode.always`, the job also syncs the segment, so that acknowledged entries survive a
   /// power failure.
-  private mutating func frameJob(requiredBytes bytes: Int, truncateAfter: LogIndex?) -> DiskJob? {
+  private mutating func frameJob(
+    requiredBytes bytes: Int, truncateAfter: LogIndex?, withBatch: Bool = false
+  ) -> DiskJob? {
     guard activeSegmentHasSpace(for: bytes) else { return rollJob(requiredBytes: bytes) }
     preallocateIfDue()
     let syncs = options.syncMode == .always
@@ -98,8 +110,7 @@ extension LogEngine {
     var write: FramedWrite
     var item = queue.removeFirst()
     tickets = item.tickets
-    if truncateAfter != nil, let bytes = queue.first?.batchBytes, activeSegmentTakesBatch(of: bytes)
-    {
+    if withBatch {
       item = queue.removeFirst()
       tickets = tickets.lowerBound...item.tickets.upperBound
     }
@@ -166,10 +177,6 @@ extension LogEngine {
     bytes <= appender.bytesFree && !appender.isTainted
   }
 
-  private func activeSegmentTakesBatch(of bytes: Int) -> Bool {
-    activeSegmentHasSpace(for: bytes) && !appender.refusesEntries
-  }
-
   /// Erases a failed write by zeroing the first page of each of its frames and syncing the segment.
   ///
   /// For normal recovery, erasing the first frame would be enough. However, if the manifest is
@@ -233,9 +240,7 @@ extension LogEngine {
   /// If no large enough file is ready, the log does not roll yet. The method then returns a job for
   /// any pending manifest changes, or `nil` if there are none.
   private mutating func rollJob(requiredBytes bytes: Int) -> DiskJob? {
-    // A roll that leads to a deletion must not fail for lack of space. A large batch rolls again.
     let freesSpace = if case .truncate? = queue.first { true } else { rollFreesSpace }
-    let bytes = freesSpace ? Layout.page : bytes
     guard let preallocated = acquireSegment(requiredBytes: bytes, freesSpace: freesSpace) else {
       return flushManifestJob()
     }

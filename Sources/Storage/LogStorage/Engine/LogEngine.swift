@@ -316,7 +316,7 @@ package struct LogEngine: ~Copyable {
     let lastTerm = terms.term(at: index)!
     let term = term ?? lastTerm
     try validateAppend(count: payloads.count, after: index, lastTerm, term: term)
-    _ = enqueue(truncationAfter: index)
+    _ = enqueue(truncationAfter: index, isReplacement: true)
     return enqueue(payloads, kind: kind, term: term)
   }
 
@@ -402,13 +402,15 @@ package struct LogEngine: ~Copyable {
     return AppendReceipt(indices: first...terms.lastIndex, ticket: ticket)
   }
 
-  private mutating func enqueue(truncationAfter index: LogIndex) -> Ticket {
+  private mutating func enqueue(truncationAfter index: LogIndex, isReplacement: Bool = false)
+    -> Ticket
+  {
     let ticket = makeTicket()
     // Queue the truncation even if `lastIndex` already equals `index`. An earlier truncation that
     // is still queued may have lowered `lastIndex`. If that truncation fails, the entries remain in
     // the log, so this request cannot be reported as complete yet.
     terms.truncate(after: index)
-    queue.append(.truncate(after: index, ticket))
+    queue.append(.truncate(after: index, isReplacement: isReplacement, ticket))
     return ticket
   }
 

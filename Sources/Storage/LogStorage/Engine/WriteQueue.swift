@@ -87,7 +87,8 @@ struct EncodedBatch {
 enum PendingWrite {
   case batch(PendingBatch)
   indirect case encoded(EncodedBatch, Ticket)
-  case truncate(after: LogIndex, Ticket)
+  /// `isReplacement` says that the next batch belongs to the same request.
+  indirect case truncate(after: LogIndex, isReplacement: Bool, Ticket)
   indirect case hardState(HardStateStore.Contents, Ticket)
   case compact(through: LogIndex, Ticket)
   /// Makes the log start after the last entry of a snapshot.
@@ -100,7 +101,7 @@ enum PendingWrite {
   var tickets: ClosedRange<Ticket> {
     switch self {
     case .batch(let batch): batch.firstTicket...batch.lastTicket
-    case .truncate(_, let ticket), .encoded(_, let ticket), .hardState(_, let ticket),
+    case .truncate(_, _, let ticket), .encoded(_, let ticket), .hardState(_, let ticket),
       .compact(_, let ticket), .reset(_, _, let ticket), .adopt(_, let ticket),
       .sync(let ticket), .close(let ticket):
       ticket...ticket
