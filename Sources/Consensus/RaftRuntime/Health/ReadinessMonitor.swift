@@ -139,6 +139,12 @@ final class ReadinessMonitor: @unchecked Sendable {
     }
   }
 
+  /// The applied index, unless the entries that an installed snapshot retains are still arriving.
+  private static func servedIndex(of member: OpenMember, _ status: Status) -> LogIndex {
+    let isComplete = status.durable >= member.node.snapshotIndex ?? 0
+    return min(member.node.applied, isComplete ? .max : status.durable)
+  }
+
   private func observe(_ member: OpenMember, _ status: Status) {
     electionTimeout = status.electionTimeout
     // A stall says nothing about the usual latency.
@@ -146,7 +152,7 @@ final class ReadinessMonitor: @unchecked Sendable {
       writeSamples.append(sample)
       if writeSamples.count > Self.writeSamplesMax { writeSamples.removeFirst() }
     }
-    let (appliedIndex, grace) = (member.node.applied, grace)
+    let (appliedIndex, grace) = (Self.servedIndex(of: member, status), grace)
     while let first = readIndices.first, first.index <= appliedIndex || clock - first.time > grace {
       if first.index <= appliedIndex { currentAt = first.time }
       readIndices.removeFirst()
@@ -202,7 +208,7 @@ final class ReadinessMonitor: @unchecked Sendable {
       let target = max(status.leaderCommit ?? 0, readIndices.last?.index ?? 0, status.commit)
       return Readiness(
         .catchingUp,
-        "this node has applied \(member.node.applied) of \(target) committed entries"
+        "this node has applied \(Self.servedIndex(of: member, status)) of \(target) committed entries"
           + (member.node.isOutOfSpace ? "; its disk is full" : ""))
     }
     guard isCommitStalled else { return .ready }
