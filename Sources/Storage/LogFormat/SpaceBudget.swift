@@ -88,6 +88,9 @@ package struct SpaceBudget: Sendable {
     package var snapshotFailure: SnapshotFailure?
     /// Whether a cleaner can move the live records of retained segments.
     package var hasCleaner = false
+    /// Whether those segments hold only what the cleaner has packed since the last command. Any gain
+    /// that remains is then an error of the estimates, for which requests must not wait.
+    package var isCleaned = false
     /// The previous value of `SpaceReport.isFull`.
     package var wasFull = false
 
@@ -129,8 +132,11 @@ package struct SpaceBudget: Sendable {
     }
     let quota = min(usage.quota ?? .max, Self.unlimited)
     let disk = min(usage.capacity ?? .max, Self.unlimited)
-    let step = Self.stepBytes(
-      of: min(quota, disk) - usage.overheadBytes, atLeast: usage.stepBytesMin)
+    let diskStep = Self.stepBytes(of: disk - usage.overheadBytes, atLeast: usage.stepBytesMin)
+    let quotaStep = Self.stepBytes(of: quota - usage.overheadBytes, atLeast: usage.stepBytesMin)
+    // Cleaning needs a margin in proportion to the records, which can exceed a lowered quota.
+    let step = min(
+      max(quotaStep, Self.stepBytes(of: total(.retained, \.liveBytes), atLeast: 0)), diskStep)
     let (released, unapplied) = (total(.released), total(.unapplied))
     // A segment or a record from a larger disk needs more than the floor, which then grows.
     let largest = usage.segments.max { $0.cleaningBytes(step: step) < $1.cleaningBytes(step: step) }
@@ -142,7 +148,6 @@ package struct SpaceBudget: Sendable {
     let overdraft = min(usage.overdraftBytes, overdraftBytesMax)
     quotaFree = quota + overdraft - log
     // A quota must not lower the floor of the disk, because the data outlives the quota.
-    let diskStep = Self.stepBytes(of: disk - usage.overheadBytes, atLeast: usage.stepBytesMin)
     let diskExcess = max(SpaceUse.deletion.reservedBytes(step: diskStep - step) - excess, 0)
     // The snapshot after the next one must fit too.
     diskFree = disk - diskExcess - log - next - max(newest, next - released)
@@ -159,7 +164,7 @@ package struct SpaceBudget: Sendable {
       free + total(.retained, \.paddingBytes) + (takesSnapshots ? snapshotGain + unapplied : 0)
     let cleans = takesSnapshots && usage.hasCleaner
     let (cleaningGain, possibleGain) =
-      cleans
+      cleans && !usage.isCleaned
       ? Self.cleaningGain(usage.segments, free: withoutCleaning, excess: cleanerBytes, step: step)
       : (0, 0)
     let attainable = withoutCleaning + cleaningGain
@@ -167,7 +172,8 @@ package struct SpaceBudget: Sendable {
     isQuotaLower = quotaFree <= (takesSnapshots ? diskFreeLater : diskFree)
     capacity = isQuotaLower ? quota : disk
     liveBytes = (isQuotaLower ? quota + overdraft : disk - diskExcess) - attainable
-    thresholdBytes = (isQuotaLower ? quota : disk - diskExcess) - 10 * step
+    thresholdBytes =
+      isQuotaLower ? quota - 10 * min(quotaStep, step) : disk - diskExcess - 10 * step
     needsOverdraft = cleans && isQuotaLower && attainable < 27 * step / 4
     let isFull = attainable - overdraft < 10 * step + (usage.wasFull ? step / 2 : 0)
     // Snapshots are cheap, and start when half of the space for growth is used. Cleaning is cheaper

@@ -398,6 +398,49 @@ def test_full_node_is_restored_to_its_own_disk(network):
     assert node.call("XLEN", "events") == count
 
 
+@pytest.mark.extended
+def test_cleaner_stops_on_a_full_disk_with_a_much_smaller_quota(network):
+    network.create(1, volume_bytes=256 * MIB)
+    node = network.start(size=1)[1]
+    for _ in range(20):
+        transact(node, *["XADD s * a 1"] * 1000)
+    call_each(node, [("XGROUP", "CREATE", "s", group, 0) for group in range(20)])
+    fill(node, lambda: [("XADD", "large", "*", "v", os.urandom(3_900_000))])
+
+    def deliver():
+        for i in range(80):
+            node.try_call("XREADGROUP", "GROUP", i // 4, "c", "COUNT", 5000, "STREAMS", "s", ">")
+
+    deliver()
+    node.stop()
+    network.arguments = ("--log-max", 32 * MIB)
+    node.start()
+    network.wait_until_ready()
+    deliver()
+    delete_nothing(node, 8 * MIB)
+    assert node.call("DEL", "large") == 1
+    wait_for_space(node)
+
+
+def test_follower_without_room_for_its_retained_records_is_not_ready(network):
+    network.create(3, volume_bytes=48 * MIB)
+    leader = network.start().leader()
+    follower = next(node for node in network if node is not leader)
+    follower.stop()
+    other = follower.volume / "ballast"
+    other.write_bytes(bytes(24 * MIB))
+    delete_nothing(leader, 50 * MIB)
+    call_each(leader, [("XADD", "s", "*", "v", os.urandom(100_000)) for _ in range(299)])
+    last = leader.call("XADD", "s", "*", "v", "last")
+    leader.call("RAFT", "SNAPSHOT")
+    follower.start()
+    network.wait_until(lambda: follower.try_call("XLEN", "s") == 300, "the snapshot is installed")
+    network.wait_until(lambda: "disk is full" in follower.status().get("detail", ""), "a reason")
+    other.unlink()
+    network.wait_until(lambda: follower.status()["ready"] == "yes", "readiness")
+    assert follower.call("XRANGE", "s", last, "+") == [[last, ["v", "last"]]]
+
+
 def test_log_shrinks_to_a_lowered_quota(cluster):
     node = cluster.start("--log-max", 40 * MIB, size=1)[1]
     count = fill(node, lambda: [("XADD", key, "*", "v", os.urandom(50_000)) for key in "abcde"])

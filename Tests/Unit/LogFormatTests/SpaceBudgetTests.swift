@@ -70,6 +70,24 @@ import Testing
     }
   }
 
+  /// The errors of the estimates, and the cost of a round of cleaning, grow with the data.
+  @Test(arguments: [200, 1000, 10_000])
+  func marginOfLogAboveItsQuotaFollowsTheRecords(live: Int) {
+    let overdraft = budget(live: log(live: live)) { $0.wasFull = true }.overdraftBytesMax
+    let result = budget(live: log(live: live, garbage: live / 50)) {
+      ($0.overdraftBytes, $0.wasFull) = (overdraft, true)
+    }
+    #expect(!result.report.needsCleaning && result.report.isFull)
+    #expect(result.report.admission(of: .deletion, bytes: 100) == .accept)
+    #expect(result.thresholdBytes == 54 * Self.step)
+  }
+
+  @Test(arguments: [false, true]) func gainThatSurvivesCleaningIsNotAwaited(isCleaned: Bool) {
+    let report = budget(live: Array(repeating: 0.96, count: 59)) { $0.isCleaned = isCleaned }.report
+    #expect(report.needsCleaning == !isCleaned)
+    #expect(report.admission(of: .deletion, bytes: 100) == (isCleaned ? .accept : .wait))
+  }
+
   /// A request that waits for space that nothing reclaims would wait forever.
   @Test(arguments: [false, true], [false, true])
   func everyWaitHasARemedy(isQuota: Bool, hasCleaner: Bool) {

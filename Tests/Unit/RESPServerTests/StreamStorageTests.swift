@@ -107,6 +107,18 @@ import Testing
     Issue.record("node \(node) does not store \(text)")
   }
 
+  @Test func logIsPackedFromTheEndOfARoundUntilTheNextCommand() throws {
+    func packedAfter() throws -> LogIndex? { try cluster.read { $0.liveData.packedAfter } }
+    try send("XADD", "old", "*", "f", "kept")
+    let deletion = try appendGarbage()
+    #expect(try packedAfter() == nil)
+    startServices()
+    cluster.advance(by: .seconds(5))
+    #expect(try packedAfter() ?? 0 > deletion)
+    try send("DEL", "missing")
+    #expect(try packedAfter() == nil)
+  }
+
   // MARK: Reads and pins
 
   @Test func readOfMissingEntryFails() throws { expectError(.notLeader, reading: 100, on: 1) }

@@ -11,8 +11,13 @@ package struct LiveData: Sendable {
   package var addedBytes: Int
   /// Oldest first.
   package var extents: [Extent]
+  /// An entry after which the log holds nothing but moved records that are still live.
+  package var packedAfter: LogIndex?
 
-  package init(snapshotBytes: Int, addedBytes: Int, extents: [Extent] = []) {
+  package init(
+    snapshotBytes: Int, addedBytes: Int, extents: [Extent] = [], packedAfter: LogIndex? = nil
+  ) {
+    self.packedAfter = packedAfter
     (self.snapshotBytes, self.addedBytes, self.extents) = (snapshotBytes, addedBytes, extents)
   }
 }

@@ -202,6 +202,11 @@ extension Node {
     usage.hasNewState = applied > snapshotIndex ?? 0 && hasReplayed
     (usage.snapshotFailure, usage.wasFull) = (schedule.failure, budget.report.isFull)
     usage.hasCleaner = retention.liveData != nil
+    if let packed = retention.liveData?.packedAfter, let first = retention.firstIndex {
+      // A crash can leave unused space in a segment.
+      let start = engine.manifest.segments.last { $0.firstIndex <= first }?.firstIndex ?? 0
+      usage.isCleaned = start > max(packed, recoveredLastIndex)
+    }
     usage.overdraftBytes = space.overdraftBytes
     space.budget = SpaceBudget(usage)
     if retention.isReported, hasReplayed {

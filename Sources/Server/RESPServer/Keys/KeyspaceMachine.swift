@@ -27,6 +27,9 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
   package private(set) var keyspace: Keyspace
   /// See `LiveData.addedBytes`.
   private var addedBytes = 0
+  /// The last transaction, and the entry by which the cleaner has since moved all records. That round
+  /// can include records that were deleted after the cleaner had selected them.
+  private var round: (start: LogIndex, end: LogIndex?) = (0, nil)
   let blockedReaders: BlockedReaders
   let usage: KeyspaceUsage
 
@@ -50,7 +53,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
   package var liveData: LiveData {
     LiveData(
       snapshotBytes: keyspace.snapshotBytesEstimate, addedBytes: addedBytes,
-      extents: keyspace.logUsage.summary)
+      extents: keyspace.logUsage.summary, packedAfter: round.end)
   }
 
   /// Applies a transaction, a relocation or a session reset. A payload that is not a server entry
@@ -68,8 +71,10 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     if let transaction = try CommittedTransaction(decoding: payload.span) {
       output.replies = keyspace.apply(
         consume transaction, at: context.index, time: context.time, isAwaited: context.needsOutput)
+      round = (context.index, nil)
     } else if let relocation = try CommittedRelocation(decoding: payload.span) {
       keyspace.apply(relocation, at: context.index)
+      if round.end == nil, firstRetainedIndex ?? 0 > round.start { round.end = context.index }
     } else if let reset = try SessionReset(decoding: payload) {
       keyspace.apply(reset)
     } else if payload.starts(with: Self.reservedPrefix), payload.count > 3,
@@ -106,6 +111,7 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
     var decoder = KeyspaceDecoder(into: keyspace)
     while let record = try state.readRecord() { try decoder.add(record.span) }
     keyspace = try decoder.finish()
+    round = (keyspace.appliedIndex, nil)
     usage.publish(keyspace)
     var changes = StreamChanges()
     changes.includesAll = true
