@@ -215,6 +215,23 @@ import Testing
     }
   }
 
+  @Test(arguments: 0..<16) func correctedClockDoesNotConfirmAnotherWrongOne(phase: Int) async throws
+  {
+    try await withHosts { hosts in
+      let log = try await hosts[2].group("a")!
+      let before = try await log.read(log.append([1])).time
+      let (first, second) = (leader(hosts) % 3 + 1, leader(hosts))
+      hosts.setRoundTripDelay(.milliseconds(100))
+      for (id, days, time) in [(first, 1, 5000 + 500 * phase), (first, 0, 1500), (second, 1, 5000)]
+      {
+        hosts.platform(of: id).host.setWallClockError(milliseconds: days == 0 ? 0 : 86_400_000)
+        let end = hosts.now + .milliseconds(time)
+        while hosts.now < end { try await log.append([2]) }
+      }
+      for try await entry in log.entries() { #expect(entry.time < before + .seconds(100)) }
+    }
+  }
+
   @Test func followerOfAMovedReplicaGetsAnError() async throws {
     try await withHosts { hosts in
       var entries = try await hosts[1].group("a")!.follow().makeAsyncIterator()

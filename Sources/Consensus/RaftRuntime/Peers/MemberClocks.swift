@@ -28,9 +28,14 @@ struct MemberClocks {
     readings = readings.filter { $0.value.start > now.totalMilliseconds - Self.lifetime }
     let (clock, end) = (Int64(min(time, .max).milliseconds), now.totalMilliseconds)
     var offsets = clock - end...clock - min(max(start, 0), end)
-    // Keep the precision of an earlier reading with a shorter round trip, unless the clock has moved.
-    if let known = readings[node]?.offsets, known.overlaps(offsets) {
-      offsets = offsets.clamped(to: known)
+    if let known = readings[node]?.offsets {
+      let step = max(offsets.lowerBound - known.upperBound, known.lowerBound - offsets.upperBound)
+      // Keep the precision of an earlier reading with a shorter round trip.
+      if step <= 0 { offsets = offsets.clamped(to: known) }
+      // A clock that has since been corrected must not confirm the step of another.
+      if step > LogTime.stepBackMin {
+        readings = readings.filter { $0.key == node || $0.value.start + 1000 >= min(start, end) }
+      }
     }
     let reading = Reading(offsets: offsets, start: min(start, end))
     return readings.updateValue(reading, forKey: node) == nil
