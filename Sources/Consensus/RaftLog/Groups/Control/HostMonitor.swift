@@ -117,7 +117,10 @@ final class HostMonitor: @unchecked Sendable {
     where ![.capture, .query, .digest, .archive].contains(lane.kind) || time > .seconds(60) {
       // Only a node that is awake watches its lanes.
       runtime.supervisor(of: lane.group.generation)?.replica?.wake()
-      if time > runtime.configuration.stallTimeout { stalled.insert(lane.group) }
+      // Archives have their own threads, and no request needs them.
+      if lane.kind != .archive, time > runtime.configuration.stallTimeout {
+        stalled.insert(lane.group)
+      }
     }
     guard stalled.count >= LanePool.blockedGroupsMax else { return nil }
     return Readiness(
