@@ -55,6 +55,10 @@ struct BackupSource {
     let bytes = evidence.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }
     averageEntryBytes = Double(bytes) / Double(view.lastIndex + 2 - view.firstIndex)
     if isCluster { try readMember(scan) } else { try readStandalone(scan, in: directory) }
+    if Self.isOnRemovedHost(directory) {
+      problems.append(
+        "the host was removed, so it lacks the group's later entries; back up a current member")
+    }
     if scan.findings.contains(where: { $0.verdict == .ambiguousTail }) {
       problems.append(
         "the entries after \(view.lastIndex) are damaged and may have been acknowledged; run "
@@ -70,6 +74,16 @@ struct BackupSource {
       // A read-only file system has nothing to sync.
       guard [.readOnlyFileSystem, .invalidArgument].contains(error.errno) else { throw error }
     }
+  }
+
+  /// A removed host runs none of its groups, so only its directory group learns of the removal.
+  private static func isOnRemovedHost(_ directory: any StorageDirectory) -> Bool {
+    guard directory is POSIXDirectory,
+      (try? POSIXDirectory(path: "\(directory.path)/..").open(POSIXDirectory.hostFileName, .read))
+        != nil,
+      let list = try? POSIXDirectory(path: "\(directory.path)/../\(GroupIdentity.directory)")
+    else { return false }
+    return (try? WatermarkEvidence.read(in: list))?.record?.isRemoved == true
   }
 
   private mutating func readStandalone(_ scan: StableScan, in directory: any StorageDirectory)
