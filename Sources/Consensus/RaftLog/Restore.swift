@@ -1,5 +1,5 @@
 public import LogArchive
-package import LogBuffers
+import LogBuffers
 public import LogFormat
 package import LogIO
 import LogRecovery
@@ -25,8 +25,6 @@ public struct Restore: Sendable {
   ///
   /// A trim has no index, so by default a restore undoes it, and can be larger than the original.
   public var skipsTrimmedEntries = false
-  /// A command for the state machine to apply after the restored entries.
-  package var finalCommand: Bytes?
   /// The time that `index` stands for.
   package var time: LogTime?
 
@@ -158,7 +156,7 @@ public struct Restore: Sendable {
       try writing.finish()
       log.encoder = encoder
     }
-    try log.close(appending: finalCommand)
+    try log.close()
 
     if let snapshot {
       var state = snapshot.state

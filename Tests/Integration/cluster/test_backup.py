@@ -311,6 +311,46 @@ def test_restore_keeps_streams_ends_sessions_and_stops_at_a_time(cluster):
     assert node.call("RAFT", "SESSION") > later_session
 
 
+def test_backup_of_a_group_fails_if_its_host_was_removed(cluster):
+    node = cluster.start().follower()
+    node.stop()
+    shutil.copytree(node.log.path, "host/group@1")
+    cluster.nodes.remove(node)
+    raftlog("members", "remove", node.id, "--at", cluster.leader().client_address)
+    node.start(peers=[*cluster, node])
+    cluster.wait_until(lambda: "removed" in str(node.try_call("RAFT", "STATUS")), "the removal")
+    node.stop()
+    shutil.copytree(node.log.path, "host/directory")
+    backup = "backup", "--data", "host/group@1", "--to", "archive"
+    raftlog(*backup)
+    Path("host/HOST").touch()
+    assert "the host was removed" in raftlog(*backup, status=Exit.FILE_MISSING).stderr
+
+
+def test_each_quorum_recovery_ends_the_sessions_and_issues_other_ids(cluster):
+    node = cluster.start(size=1)[1]
+    sessions = [node.call("RAFT", "SESSION")]
+    node.stop()
+    shutil.copytree(node.log.path, "survivor")
+    for recovers in (False, True, True):
+        if recovers:
+            shutil.rmtree(node.log.path)
+            raftlog("recover-quorum", "--data", "survivor", "--into", node.log)
+        node.start()
+        cluster.wait_until_ready()
+        new = node.call("RAFT", "SESSION")
+        assert new not in sessions and new < 2**53
+        node.kill()
+        node.start()
+        cluster.wait_until_ready()
+        assert node.call("RAFT", "SESSION", new, 1, "INCR", "n") == 1
+        for old in sessions if recovers else []:
+            with pytest.raises(redis.ResponseError, match="SESSIONEXPIRED"):
+                node.call("RAFT", "SESSION", old, 1, "INCR", "n")
+        sessions.append(new)
+        node.stop()
+
+
 @pytest.mark.extended
 def test_backup_excludes_uncommitted_entries(cluster):
     leader = cluster.start().leader()

@@ -102,9 +102,9 @@ package struct NewLog: ~Copyable {
     while try driver.runNextJob(of: &engine) {}
   }
 
-  /// Syncs and closes the log. For a cluster, it first appends the new configuration and
-  /// `command`. As the only voter, the node will commit them and with them all earlier entries.
-  package mutating func close(appending command: Bytes? = nil) throws {
+  /// Syncs and closes the log. For a cluster, it first appends the new configuration. As the only
+  /// voter, the node will commit that and with it all earlier entries.
+  package mutating func close() throws {
     for batch in encoder.finish() { try append(batch) }
     if let member {
       let index = engine.lastIndex + 1
@@ -112,9 +112,6 @@ package struct NewLog: ~Copyable {
       try append([
         Entry(index: index, term: term, time: time, kind: .configuration, payload: members)
       ])
-      if let command {
-        try append([Entry(index: index + 1, term: term, time: time, payload: command)])
-      }
     }
     for batch in encoder.finish() { try append(batch) }
     let ticket = try engine.close()

@@ -73,6 +73,12 @@ package struct OpenedNode: ~Copyable {
   /// The last index covered by `snapshot`, or 0 if there is no snapshot.
   package var snapshotIndex: LogIndex { snapshot?.info.position.index ?? 0 }
 
+  /// Whether the log ends where `NewLog` left it. A leader would have begun its term with a no-op.
+  package var isNewlyRecovered: Bool {
+    let (terms, last) = (engine.terms, engine.lastIndex)
+    return configurations.last?.index == last && terms.term(at: last - 1) ?? .max < terms.lastTerm
+  }
+
   /// Whether every entry is readable and will commit, because no other member can replace it.
   package var isLogFinal: Bool {
     let members = (configurations.last ?? baseConfiguration).configuration.members

@@ -29,7 +29,7 @@ package final class Applier: @unchecked Sendable {
   private static let versionMax = 10_000
 
   package let kind: ReplicaKind
-  let supportedVersion: Int
+  package let supportedVersion: Int
   /// See `ReplicaState.hasInitialState`.
   let hasInitialState: Bool
   /// Nil after a failure or a shutdown.
@@ -193,6 +193,7 @@ package final class Applier: @unchecked Sendable {
       let handler = digestHandlers.withLock { $0.removeValue(forKey: id) }
       handler?(Result { try captureDigest(of: state, at: index) })
     case .tick: break
+    case .recovery(let nonce): state.didRecover(nonce: nonce)
     case .initialState(let bytes):
       if index == 1 { _ = try restore(state, from: StateReader(bytes), at: 0) }
     }

@@ -38,6 +38,8 @@ package protocol ReplicaState: AnyObject, Sendable {
   /// Brings the state up to `control.version` from the version before. `index` is that of the last
   /// batch.
   func migrate(after index: LogIndex) throws
+  /// See `RecoveryObserver`.
+  func didRecover(nonce: UInt64)
   /// Applies entries that have no proposers without decoding them, or returns `false` if the state
   /// needs their payloads.
   func applyWithoutPayloads(_ stored: StoredBatch) throws -> Bool
@@ -66,6 +68,7 @@ extension ReplicaState {
   package var supportedVersion: Int { 1 }
   package func migrate(after index: LogIndex) {}
   package func apply(_ command: RetentionCommand, at index: LogIndex) {}
+  package func didRecover(nonce: UInt64) {}
   package func requireNoData() {}
   package func hasKey(_ key: Bytes) -> Bool { false }
   package func adopt(into group: UID) {}

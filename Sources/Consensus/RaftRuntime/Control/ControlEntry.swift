@@ -18,6 +18,8 @@ package enum ControlEntry: Hashable, Sendable {
   case comparison(id: UInt64)
   /// Records only its own time and epoch.
   case tick
+  /// Starts a cluster that a restore or a quorum recovery has created. The value is random.
+  case recovery(nonce: UInt64)
 
   package init(decoding bytes: Bytes) throws(FormatError) {
     var reader = ByteReader(bytes.span)
@@ -27,6 +29,7 @@ package enum ControlEntry: Hashable, Sendable {
     case 3: self = .initialState(bytes[1..<bytes.count])
     case 4: self = .comparison(id: try reader.u64())
     case 5: self = .tick
+    case 6: self = .recovery(nonce: try reader.u64())
     case let type:
       throw FormatError(.unsupported, "unknown control entry \(type); upgrade this node")
     }
@@ -48,6 +51,9 @@ package enum ControlEntry: Hashable, Sendable {
       writer.u8(4)
       writer.u64(id)
     case .tick: writer.u8(5)
+    case .recovery(let nonce):
+      writer.u8(6)
+      writer.u64(nonce)
     }
     return writer.finish()
   }

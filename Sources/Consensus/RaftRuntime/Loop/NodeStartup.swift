@@ -307,7 +307,8 @@ final class NodeStartup: @unchecked Sendable {
         reporter: reporter.storage)
       let findings = opened.findings
       let applied = try openStateMachine(of: opened, group: group)
-      let opening = applied == 0 ? try firstEntries(of: opened) : []
+      var opening = applied == 0 ? try firstEntries(of: opened) : []
+      if opened.isNewlyRecovered { opening.append(.recovery(nonce: seed)) }
       let member = makeMember(opened.start(applied: applied, seed: ~seed, at: now))
       member.openingEntries = opening
       return (member, findings)

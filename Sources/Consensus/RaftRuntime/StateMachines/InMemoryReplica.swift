@@ -62,6 +62,12 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
 
   package func migrate(after index: LogIndex) throws { try machine.migrate(to: control.version) }
 
+  package func didRecover(nonce: UInt64) {
+    guard var observer = machine as? any RecoveryObserver else { return }
+    observer.didRecover(nonce: nonce)
+    machine = observer as! Machine
+  }
+
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
 
   package func hasKey(_ key: Bytes) -> Bool { keys.contains(key) }

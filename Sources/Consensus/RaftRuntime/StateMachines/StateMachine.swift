@@ -179,5 +179,11 @@ extension RelocatingStateMachine {
   static var estimator: Any { { (machine: Self) in machine.liveData } }
 }
 
+/// A state machine that issues identifiers, which must differ from those in any lost entries.
+package protocol RecoveryObserver {
+  /// Called before the first command after a restore or a quorum recovery, with a random value.
+  mutating func didRecover(nonce: UInt64)
+}
+
 /// A state machine that starts empty on every node, so that its initial state is not replicated.
 package protocol InitiallyEmpty {}

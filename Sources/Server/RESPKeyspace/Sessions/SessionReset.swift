@@ -1,10 +1,7 @@
 package import LogBuffers
 package import LogFormat
 
-/// The entry with which a restore ends all client sessions.
-///
-/// The old cluster may have executed requests and opened sessions after the restore point. Their
-/// clients must receive `SESSIONEXPIRED` rather than continue, or share a session with a new client.
+/// An entry that ends all client sessions. It is part of the frozen format, but is no longer written.
 ///
 ///     offset  size  field
 ///          0     4  magic "\nKS:"
@@ -15,8 +12,6 @@ package struct SessionReset: Sendable {
   private static let version: UInt8 = 1
 
   fileprivate let time: UInt64
-
-  package init(time: UInt64) { self.time = time }
 
   /// Decodes an entry payload. Returns `nil` if the payload is of another type.
   package init?(decoding payload: Bytes) throws(FormatError) {
@@ -29,20 +24,18 @@ package struct SessionReset: Sendable {
     time = try reader.u64()
     guard time < 1 << 50 else { throw FormatError(.outOfRange, "invalid session reset time") }
   }
-
-  package var encoded: Bytes {
-    var writer = ByteWriter(capacity: 13)
-    writer.bytes(Self.magic.span)
-    writer.u8(Self.version)
-    writer.u64(time)
-    return writer.finish()
-  }
 }
 
 extension Keyspace {
-  /// Ends all sessions. New IDs exceed those of any earlier cluster that opened fewer than 1,000
-  /// sessions per millisecond on average, and fit in the 53 bits of a JavaScript number.
   package mutating func apply(_ reset: SessionReset) {
     sessions.removeAll(skippingIDsThrough: reset.time * 1000)
+  }
+
+  /// Ends all sessions, because lost entries may have used or opened some.
+  ///
+  /// A random gap separates the new IDs from the lost ones, and from those of other recoveries of the
+  /// same data. For at least 1,000 recoveries, IDs fit in the 53 bits of a JavaScript number.
+  package mutating func endSessions(nonce: UInt64) {
+    sessions.removeAll(skippingIDsThrough: sessions.lastSessionID &+ (1 << 36 + nonce >> 22))
   }
 }

@@ -42,7 +42,7 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
   }
 
   private var sessions: TreeDictionary<UInt64, Session> = [:]
-  private var lastSessionID: UInt64 = 0
+  private(set) var lastSessionID: UInt64 = 0
   /// A logical clock that orders sessions for eviction.
   private var clock: UInt64 = 0
   /// The sessions whose replies are larger than `smallReplyBytesMax`.

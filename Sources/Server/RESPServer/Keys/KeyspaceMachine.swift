@@ -8,7 +8,9 @@ import Synchronization
 ///
 /// Blocked stream readers are woken only between transactions, so they never see a partially
 /// applied transaction.
-package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyEmpty {
+package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyEmpty,
+  RecoveryObserver
+{
   /// The result of applying a transaction.
   package struct Output: Sendable {
     /// The log index of the transaction.
@@ -92,6 +94,11 @@ package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyE
       blockedReaders.wake(after: changes, in: keyspace)
     }
     return output
+  }
+
+  package mutating func didRecover(nonce: UInt64) {
+    keyspace.endSessions(nonce: nonce)
+    usage.publish(keyspace)
   }
 
   package func snapshot() -> StateCapture {

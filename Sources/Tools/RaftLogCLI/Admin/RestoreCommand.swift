@@ -6,7 +6,6 @@ import LogIO
 import LogInspection
 import LogRecovery
 import LogStorage
-import RESPKeyspace
 import RaftLog
 import RaftLogToolSupport
 
@@ -87,7 +86,6 @@ struct RestoreCommand: RaftlogCommand {
     (restore.id, restore.address) = (id, address)
     restore.skipsTrimmedEntries = skipTrimmed
     restore.clusterName = clusterName?.description
-    if isServer { restore.finalCommand = SessionReset(time: wallClockNow()).encoded }
     if let toIndex { restore.index = toIndex }
     if let toTime { restore.index = try archive.index(at: toTime, in: catalog) }
     restore.time = toTime
