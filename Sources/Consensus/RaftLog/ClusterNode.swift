@@ -32,6 +32,7 @@ public class ClusterNode: Service, @unchecked Sendable {
   public final let configuration: NodeConfiguration
   final let leadershipPublisher = LeadershipPublisher()
   private let applier: Applier
+  final var supportedVersion: Int { applier.supportedVersion }
   /// The executor of a persistent state machine, whose tasks must not make requests.
   private let executor: BlockingExecutor?
   private let tracer: (any Tracer)?
@@ -122,20 +123,23 @@ public class ClusterNode: Service, @unchecked Sendable {
   ///
   /// - Parameters:
   ///   - directory: Replaces the directory in the configuration.
+  ///   - origin: Replaces the bootstrap of a hosted group.
   ///   - host: Called once the directory is locked.
   @discardableResult
   package final func prepare<Host: NodeHost>(
-    in directory: (any StorageDirectory)? = nil, host: () throws -> Host
+    in directory: (any StorageDirectory)? = nil, origin: GroupOrigin? = nil, host: () throws -> Host
   ) throws -> Host {
-    try lifecycle.withLock { try prepare(&$0, directory, host) }
+    try lifecycle.withLock { try prepare(&$0, directory, origin: origin, host) }
   }
 
   private func prepare<Host: NodeHost>(
-    _ lifecycle: inout Lifecycle, _ custom: (any StorageDirectory)?, _ makeHost: () throws -> Host
+    _ lifecycle: inout Lifecycle, _ custom: (any StorageDirectory)?, origin: GroupOrigin? = nil,
+    _ makeHost: () throws -> Host
   ) throws -> Host {
     do {
       var options = try configuration.validated()
       try applier.validateSupportedVersion()
+      options.origin = origin
       options.node.noopPayload = applier.kind.noopPayload
       options.node.retainedEntriesAddState = applier.kind != .log
       if custom == nil { try LogOpener.requireNoUnfinishedSibling(of: options.path) }

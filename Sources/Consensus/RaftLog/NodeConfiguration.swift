@@ -91,7 +91,6 @@ public struct NodeConfiguration: Sendable {
   public var tracer: any Tracer = InstrumentationSystem.tracer
   /// The group of a node that a `GroupHost` runs, or `nil`.
   public internal(set) var group: GroupIdentity?
-  var origin: GroupOrigin?
   package var outputObserver: OutputObserver?
 
   /// Creates a configuration with the default options and the global logging, metrics and tracing
@@ -158,7 +157,7 @@ public struct NodeConfiguration: Sendable {
     }
     result.node = options
     result.node.clusterName = try clusterName.map(ClusterName.init(validating:))
-    (result.archive, result.origin) = (archive, origin)
+    result.archive = archive
     result.leaderTimeout = clampedTimeout
     result.stallTimeout = min(stallTimeout, .seconds(Int32.max))
     return result

@@ -6,6 +6,8 @@ package import Raft
 package protocol SharedHost: NodeHost {
   /// How long a group stays awake without new entries, or nil if it never sleeps.
   var idleTimeout: Duration? { get }
+  /// The lowest version that the group's founders supported, and the hosts that should be members.
+  var plan: (foundingVersion: Int?, hosts: [NodeID]) { get }
   /// Returns whether packets reach the peer's replica. If that ends, the host reports it.
   func isConnected(to peer: NodeID) -> Bool
   /// Sends a notice, in order with the packets.

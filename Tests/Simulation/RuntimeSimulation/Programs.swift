@@ -17,6 +17,8 @@ final class Programs: @unchecked Sendable {
   private let oracle: RuntimeOracle
   /// The time from which nodes keep their programs, in nanoseconds.
   private let end: UInt64
+  /// The lowest version that a read may find.
+  private(set) var versionMin = 1
   private var versions: [NodeID: (first: Int, current: Int, highest: Int)] = [:]
 
   init(_ oracle: RuntimeOracle, seed: UInt64, changingUntil end: Duration) {
@@ -27,6 +29,7 @@ final class Programs: @unchecked Sendable {
   /// Gives all nodes the same program.
   convenience init(_ oracle: RuntimeOracle, version: Int) {
     self.init(oracle, seed: 0, changingUntil: .zero)
+    versionMin = version
     for id in NodeID(1)...9 { versions[id] = (version, version, version) }
   }
 

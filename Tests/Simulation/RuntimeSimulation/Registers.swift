@@ -24,7 +24,7 @@ struct Registers: StateMachine, Codable, Sendable {
   private(set) var values: [Int: Int] = [:]
   /// Distinguishes the initial states. No command changes it, and it is 0 in an empty database.
   var origin = 0
-  private var version = 1
+  private(set) var version = 1
   /// The sum of the versions of all commands. It differs if replicas migrate at different indices.
   private(set) var versionSum = 0
 

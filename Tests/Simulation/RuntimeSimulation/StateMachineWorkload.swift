@@ -56,6 +56,9 @@ where Machine.Command == [Int], Machine.Output == Int {
     _ node: Node, _ oracle: RuntimeOracle, consistency: ReadConsistency = .linearizable
   ) async throws -> Registers {
     let registers = try await readRegisters(node, consistency)
+    if registers.version < programs.versionMin {
+      oracle.recordViolation("a read saw version \(registers.version), which no program has")
+    }
     if let known = exchange(&origin.value, with: registers.origin), known != registers.origin {
       oracle.recordViolation("reads saw the initial states \(known) and \(registers.origin)")
     }

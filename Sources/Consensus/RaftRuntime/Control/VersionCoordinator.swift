@@ -41,8 +41,10 @@ final class VersionCoordinator: @unchecked Sendable {
   func start(_ member: OpenMember) {
     // A founder or a sole member already knows all versions. Its first no-op entry activates the
     // lowest, so that no request finds the state before its migrations.
-    if let version = peers.status(of: member).commonVersion, version > 1 {
-      member.openingEntries.append(.version(version))
+    let status = peers.status(of: member)
+    let recorded = status.last.index == 0 ? (host as? any SharedHost)?.plan.foundingVersion : nil
+    if let version = status.commonVersion(on: host) ?? recorded, version > 1 {
+      member.openingEntries.append(.version(min(version, applier.supportedVersion)))
     }
     check()
   }
@@ -64,7 +66,7 @@ final class VersionCoordinator: @unchecked Sendable {
     let status = peers.status(of: member)
     context.repeatTask(after: status.electionTimeout) { [self] in check() }
     let previous = lastCheck.take()
-    guard let current = versionForNewMembers(member), let version = status.commonVersion,
+    guard let current = versionForNewMembers(member), let version = status.commonVersion(on: host),
       version > current
     else { return }
     lastCheck = Check(term: status.term, time: host.now, commonVersion: version)
@@ -86,8 +88,11 @@ final class VersionCoordinator: @unchecked Sendable {
 }
 
 extension Status {
-  /// The highest version that all members support, or nil if one of them has not reported.
-  var commonVersion: Int? {
+  /// The highest version that all members support, or nil if one of them has not reported. The
+  /// hosts that have yet to join a group count too, because they could never join a newer one.
+  func commonVersion(on host: any NodeHost) -> Int? {
+    let planned = (host as? any SharedHost)?.plan.hosts ?? []
+    guard planned.allSatisfy({ supportedVersions[$0] != nil }) else { return nil }
     let versions = members.compactMap { supportedVersions[$0.id] }
     return versions.count == members.count ? versions.min() : nil
   }

@@ -55,7 +55,9 @@ final class SleepCoordinator: @unchecked Sendable {
       return status.leader == nil && !reachesQuorum(status) && driver.monitor.hasReportedOutage
     }
     let connected = status.peers.filter { host.isConnected(to: $0.id) }
-    if connected.count == status.peers.count, status.commonVersion ?? 0 > status.activeVersion {
+    if connected.count == status.peers.count,
+      status.commonVersion(on: host) ?? 0 > status.activeVersion
+    {
       return false
     }
     return reachesQuorum(status) && status.applied == status.last.index

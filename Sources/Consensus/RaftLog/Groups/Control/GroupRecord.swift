@@ -13,6 +13,8 @@ struct GroupRecord: Codable, Equatable, Sendable {
   struct Replica: Codable, Equatable, Sendable {
     let host: NodeID
     let incarnation: ID
+    /// The version that a founder supported when it enrolled.
+    var version: Int?
   }
 
   /// A data directory from a restore or a quorum recovery, which its host has yet to move into place.

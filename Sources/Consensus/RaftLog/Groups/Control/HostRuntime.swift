@@ -270,7 +270,7 @@ final class HostRuntime: Sendable {
   }
 
   /// Call this on a lane, because the application may open a database.
-  func makeNode(of group: GroupIdentity, origin: GroupOrigin?, hasLog: Bool) throws -> ClusterNode {
+  func makeNode(of group: GroupIdentity, hasLog: Bool) throws -> ClusterNode {
     guard !isClosed else { throw GroupError.stopped }
     var node = configuration.node
     node.members = [node.id: GroupSessions.address(of: node.id).address]
@@ -279,7 +279,7 @@ final class HostRuntime: Sendable {
     )
     node.options.raft.hasFailureDetector = true
     guard group != .directory else { return try makeDirectoryNode(node, hasLog: hasLog) }
-    (node.group, node.clusterName, node.origin) = (group, group.name, origin ?? .unknown)
+    (node.group, node.clusterName) = (group, group.name)
     let result = try factory(node)
     let used = result.configuration
     guard used.group == group, used.id == node.id, used.directory == node.directory,

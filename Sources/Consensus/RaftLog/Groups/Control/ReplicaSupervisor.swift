@@ -36,6 +36,10 @@ final class ReplicaSupervisor: @unchecked Sendable {
 
   // These properties belong to the task.
   private var stored: (directory: any StorageDirectory, contents: Contents)?
+  /// The node of a founder, which enrolls with its version before it can start.
+  private var unstarted: ClusterNode?
+  /// The last reason for which a change of members was rejected, such as an old program.
+  private var refusal: String?
   private var restart = (time: Duration.zero, delay: Duration.seconds(1))
   private var foundingDeadline: Duration?
   private var hasReportedStart = false
@@ -116,8 +120,11 @@ final class ReplicaSupervisor: @unchecked Sendable {
         delay = try await maintain()
         backoff = .zero
       } catch {
-        runtime.logger(for: group).debug(
-          "group maintenance postponed", metadata: ["error": "\(error)"])
+        let isRefused = (error as? ReplicatedLogError)?.code == .invalidRequest
+        let isNews = isRefused && exchange(&refusal, with: "\(error)") != "\(error)"
+        runtime.logger(for: group).log(
+          level: isNews ? .warning : .debug, "group maintenance postponed",
+          metadata: ["error": "\(error)"])
         backoff = min(max(backoff * 2, .milliseconds(20)), .seconds(2))
         delay = backoff
       }
@@ -222,9 +229,10 @@ final class ReplicaSupervisor: @unchecked Sendable {
       opened.succeed(())
       self?.signal()
     }
-    let node = try await lane.perform { [self] in
-      let node = try runtime.makeNode(of: group, origin: known?.origin, hasLog: contents == .log)
-      try node.prepare(in: directory) { replica }
+    let origin = group == .directory ? nil : known?.origin ?? .unknown
+    let node = try await lane.perform { [self, unstarted = unstarted.take()] in
+      let node = try unstarted ?? runtime.makeNode(of: group, hasLog: contents == .log)
+      try node.prepare(in: directory, origin: origin) { replica }
       return node
     }
     replica.attach(node.preparedRuntime)
@@ -276,6 +284,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
   }
 
   private func stopNode() async {
+    unstarted.take()?.stop()
     guard let node else { return }
     if (try? runtime.ending.currentResult?.get()) == nil { node.interrupt() }
     // The loop of a simulated host that was killed runs nothing more.
@@ -304,7 +313,14 @@ final class ReplicaSupervisor: @unchecked Sendable {
     if case .incarnation(let new)? = stored?.contents { incarnation = new }
     let known = record.incarnation(on: localID)
     if let incarnation, incarnation != known?.uid {
-      let new = GroupRecord.Replica(host: localID, incarnation: .init(incarnation))
+      if record.groupID == nil, node == nil, unstarted == nil {
+        // `start` tries again, and reports the error.
+        unstarted = try? await lane.perform { [self] in
+          try runtime.makeNode(of: group, hasLog: false)
+        }
+      }
+      let new = GroupRecord.Replica(
+        host: localID, incarnation: .init(incarnation), version: unstarted?.supportedVersion)
       try await runtime.change(group, .enroll(new, replacing: known, revision: record.revision))
       return .zero
     }

@@ -72,6 +72,11 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
 
   // MARK: SharedHost
 
+  var plan: (foundingVersion: Int?, hosts: [NodeID]) {
+    let record = runtime.directory.withLock { $0.record(of: group) }
+    return (record?.founders.compactMap(\.version).min(), record?.hosts ?? [])
+  }
+
   func nodeDidChange(isAsleep: Bool) {
     let lanes = state.withLock { state in
       let hadOpenFiles = state.account.keepsFilesOpen
