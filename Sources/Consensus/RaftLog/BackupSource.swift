@@ -76,14 +76,12 @@ struct BackupSource {
     }
   }
 
-  /// A removed host runs none of its groups, so only its directory group learns of the removal.
+  /// A removed host runs none of its groups, so they do not learn of the removal.
   private static func isOnRemovedHost(_ directory: any StorageDirectory) -> Bool {
-    guard directory is POSIXDirectory,
-      (try? POSIXDirectory(path: "\(directory.path)/..").open(POSIXDirectory.hostFileName, .read))
-        != nil,
-      let list = try? POSIXDirectory(path: "\(directory.path)/../\(GroupIdentity.directory)")
-    else { return false }
-    return (try? WatermarkEvidence.read(in: list))?.record?.isRemoved == true
+    directory is POSIXDirectory
+      && [HostDisk.removalMarker, POSIXDirectory.hostFileName].allSatisfy {
+        (try? POSIXDirectory(path: "\(directory.path)/..").open($0, .read)) != nil
+      }
   }
 
   private mutating func readStandalone(_ scan: StableScan, in directory: any StorageDirectory)

@@ -312,18 +312,13 @@ def test_restore_keeps_streams_ends_sessions_and_stops_at_a_time(cluster):
 
 
 def test_backup_of_a_group_fails_if_its_host_was_removed(cluster):
-    node = cluster.start().follower()
+    node = cluster.start(size=1)[1]
     node.stop()
     shutil.copytree(node.log.path, "host/group@1")
-    cluster.nodes.remove(node)
-    raftlog("members", "remove", node.id, "--at", cluster.leader().client_address)
-    node.start(peers=[*cluster, node])
-    cluster.wait_until(lambda: "removed" in str(node.try_call("RAFT", "STATUS")), "the removal")
-    node.stop()
-    shutil.copytree(node.log.path, "host/directory")
+    Path("host/HOST").touch()
     backup = "backup", "--data", "host/group@1", "--to", "archive"
     raftlog(*backup)
-    Path("host/HOST").touch()
+    Path("host/REMOVED").touch()
     assert "the host was removed" in raftlog(*backup, status=Exit.FILE_MISSING).stderr
 
 

@@ -111,6 +111,7 @@ final class HostRuntime: Sendable {
     do {
       let stored = try await hostLane.perform { [self] in
         let groups = try disk.open()
+        if try disk.isMarkedAsRemoved { recordRemoval() }
         measureDisk(probes: true)
         return groups
       }
@@ -170,6 +171,8 @@ final class HostRuntime: Sendable {
   /// Call this on `hostLane`.
   func measureDisk(probes: Bool) {
     if probes { disk.probe() }
+    // The next probe repeats this after a failure.
+    if probes, isRemoved { try? disk.markAsRemoved() }
     let free = platform.root.freeBytes
     budget.withLock { $0.record(freeBytes: free, floorBytes: disk.floor.bytes) }
   }
@@ -382,6 +385,7 @@ final class HostRuntime: Sendable {
   func recordRemoval() {
     guard !state.withLock({ exchange(&$0.isRemoved, with: true) }) else { return }
     logger.notice("host removed; stop it")
+    hostLane.submit { [disk] in try? disk.markAsRemoved() }
     for supervisor in supervisors { supervisor.signal() }
   }
 

@@ -4,12 +4,15 @@ import Synchronization
 /// Manages a host's directory. Except for `path` and `problem`, its members block.
 ///
 ///     HOST, LOCK           the format, the host's ID, and the lock for all groups
+///     REMOVED              exists once the host knows that it was removed
 ///     probe, reserve       a sector that tests the disk, and space for deletions
 ///     directory/           the log of the directory group
 ///     NAME@GENERATION/     the log of a group
 ///     NAME@GENERATION.*    the application's files for that group
 ///     NAME@GENERATION~/    a log that is being deleted
 final class HostDisk: Sendable {
+  static let removalMarker = "REMOVED"
+
   let floor: DiskFloor
   private let platform: any HostPlatform
   private let configuration: HostConfiguration
@@ -58,6 +61,19 @@ final class HostDisk: Sendable {
       if let group = GroupIdentity(String(name.dropLast())) { try purge(group) }
     }
     return names.compactMap(GroupIdentity.init).sorted { $0.generation < $1.generation }
+  }
+
+  var isMarkedAsRemoved: Bool {
+    get throws { try platform.list().contains(Self.removalMarker) }
+  }
+
+  /// The syncs keep the groups stopped after a power failure, when no other host may be reachable.
+  func markAsRemoved() throws {
+    guard try !isMarkedAsRemoved else { return }
+    var executor = DiskExecutor(directory: root)
+    try executor.run([
+      .create(Self.removalMarker, zeros: 0), .sync(Self.removalMarker), .syncDirectory(nil),
+    ])
   }
 
   func close() { state.withLock { $0.lock.take()?.release() } }
