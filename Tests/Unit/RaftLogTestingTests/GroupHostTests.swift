@@ -297,6 +297,31 @@ import Testing
       for id in NodeID(1)...2 { try hosts.restart(id) }
       await #expect(throws: GroupError.self) { try await hosts[1].group("a")?.append([2]) }
       #expect(hosts[1].readiness() == .removed)
+
+      try await hosts.sleep(for: .seconds(1))
+      for id in hosts.hosts { hosts.cutPower(of: id) }
+      for id in NodeID(1)...2 { try hosts.restart(id) }
+      await #expect(throws: GroupError.self) { try await hosts[1].group("a")?.append([2]) }
+      #expect(hosts[1].readiness() == .removed)
+    }
+  }
+
+  @Test(arguments: [NodeID(0), 1], [false, true])
+  func groupThatShrinksDoesNotRelyOnAHostThatHasJustFailed(offset: NodeID, keepsIt: Bool)
+    async throws
+  {
+    try await withHosts(5, configure: { $0.balancesLeaders = false }) { hosts in
+      let (leader, dead) = (leader(hosts), (leader(hosts) + offset) % 3 + 1)
+      let log = try await hosts[leader].group("a")!
+      try await log.append([2])
+      hosts.kill(dead)
+      let change = hosts.start {
+        try await hosts[leader].setMembers(of: "a", to: keepsIt ? [leader, dead] : [leader])
+      }
+      try await hosts.sleep(for: .seconds(30))
+      try await log.append([3])
+      #expect(try await log.status()?.members.count == (keepsIt ? 3 : 1))
+      change.cancel()
     }
   }
 

@@ -76,7 +76,7 @@ final class MembershipCoordinator: @unchecked Sendable {
         propose(.change([.joining(member)]), reply)
       case .remove(let id):
         guard try status.leaderConfiguration()[id] != nil else { throw .notAMember(id) }
-        propose(.change([.remove(id)]), reply)
+        remove(id, since: host.now, status, reply)
       case .reconfigure(let change):
         guard waitingChange?.isPending != true else {
           throw ReplicatedLogError(.invalidRequest, "another change is in progress; retry later")
@@ -122,6 +122,30 @@ final class MembershipCoordinator: @unchecked Sendable {
   func shutdown() {
     pending.take()?.reply.fail(.stopped)
     waitingChange.take()?.fail(.stopped)
+  }
+
+  /// Proposes a removal. The core rejects it if it leaves no reachable quorum, but takes an election
+  /// timeout to notice a failure. That is long in a hosted group, so this waits for fresh replies.
+  private func remove(
+    _ id: NodeID, since start: Duration, _ status: Status, _ reply: Reply<LogPosition>
+  ) {
+    guard let member = context.stage.member else { return reply.fail(.stopped) }
+    guard member.node.term == status.term,
+      member.node.configurationIndex == status.configuration.index, reply.isPending
+    else {
+      return reply.fail(
+        ReplicatedLogError(.notLeader, "the leader or the members have changed; retry"))
+    }
+    let waited = host.now - start
+    guard (host as? any SharedHost)?.isConnected(to: id) == true,
+      status.configuration.configuration.isVoter(id),
+      waited <= status.electionTimeout, !member.node.haveAllPeersReplied(after: start)
+    else { return propose(.change([.remove(id)]), reply) }
+    // This sends heartbeats.
+    proposals.requestReadIndex(context: context) { _ in }
+    host.execute(at: host.now + min(waited + .milliseconds(2), Self.probeInterval)) { [self] in
+      remove(id, since: start, status, reply)
+    }
   }
 
   // MARK: Promoting learners directly

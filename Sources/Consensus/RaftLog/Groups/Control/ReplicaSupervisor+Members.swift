@@ -88,7 +88,7 @@ extension ReplicaSupervisor {
     }
     guard missing.isEmpty else { return ready.isEmpty ? nil : .wait(for: ready[0]) }
     if record.hosts.count == 1, record.hosts != [localID] { return .resign }
-    let responsive = status.peers.filter(\.isResponsive).map(\.id)
+    let responsive = status.peers.filter(\.isResponsive).map(\.id).filter(isUp)
     let others = unwanted.map(\.id).filter { $0 != localID }
     if let host = others.first(where: { !responsive.contains($0) }) ?? others.first {
       return .change(.remove(host))
