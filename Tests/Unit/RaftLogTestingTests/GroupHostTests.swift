@@ -325,6 +325,31 @@ import Testing
     }
   }
 
+  @Test(arguments: NodeID(1)...5) func groupThatShrinksKeepsAnIntactCopy(intact: NodeID)
+    async throws
+  {
+    try await withHosts(5, members: [1, 2, 3, 4, 5]) { hosts in
+      let payload = Bytes("an entry with one intact copy")
+      try await hosts[1].group("a")!.append(payload)
+      try await hosts[1].group("a")!.append([2])
+      try await hosts.sleep(for: .seconds(30))
+      let others = hosts.hosts.filter { $0 != intact }
+      for id in others {
+        let path = try await hosts[id].group("a")!.configuration.directory
+        let disk = hosts.platform(of: id).disks[path]!
+        let info = try #require(try disk.list().last { SegmentName($0.name) != nil })
+        let file = try disk.open(info.name, .update)
+        let range = try #require(
+          try file.read(info.size, at: 0).array.firstRange(of: payload.array))
+        try file.write(Bytes("?"), at: range.lowerBound)
+      }
+      try await hosts[1].setMembers(of: "a", to: Set(others.suffix(2)))
+      for id in others.suffix(2) { try hosts.restart(id) }
+      try await hosts.sleep(for: .seconds(30))
+      #expect(try await entryCount(hosts[others[3]]) == 3)
+    }
+  }
+
   @Test func hostOfAnotherClusterIsNeitherLinkedNorRemoved() async throws {
     let other = try Hosts(hosts: 3, seed: 99) { GroupHost($0) { ReplicatedLog(configuration: $0) } }
     try await other.run {

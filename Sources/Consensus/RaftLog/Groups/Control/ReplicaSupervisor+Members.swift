@@ -33,8 +33,10 @@ extension ReplicaSupervisor {
         guard let (step, record) = try await nextStep(of: node, in: view.term) else { return }
         switch step {
         case .change(let change):
-          // This log is about to be the only copy.
-          if case .remove = change, record.hosts == [localID], !exchange(&isScrubbed, with: true),
+          // The member that leaves may have the only intact copy of an entry.
+          if case .remove(let host) = change,
+            record.hosts == [localID] || !record.hosts.contains(host) && runtime.network.isUp(host),
+            !exchange(&isScrubbed, with: true),
             let file = try await node.scrub().corruptFiles.first
           {
             throw GroupError(.replicaFailed, file)
@@ -87,13 +89,13 @@ extension ReplicaSupervisor {
       return .change(.add(GroupSessions.address(of: host), as: .joining, replacing: nil))
     }
     guard missing.isEmpty else { return ready.isEmpty ? nil : .wait(for: ready[0]) }
-    if record.hosts.count == 1, record.hosts != [localID] { return .resign }
+    // Only a leader that stays removes voters, because it first verifies its own copy.
+    guard record.hosts.contains(localID) else { return .resign }
     let responsive = status.peers.filter(\.isResponsive).map(\.id).filter(isUp)
-    let others = unwanted.map(\.id).filter { $0 != localID }
+    let others = unwanted.map(\.id)
     if let host = others.first(where: { !responsive.contains($0) }) ?? others.first {
       return .change(.remove(host))
     }
-    guard unwanted.isEmpty else { return .resign }
     return record.isSettled ? nil : .settle(status.configuration.index)
   }
 }
