@@ -47,8 +47,8 @@ package struct Compactor: ~Copyable {
     case idle(reclaimable: LogIndex)
     /// A reader or the archive has advanced.
     case unpinned
-    /// The entries through this index are corrupt, a verified snapshot covers them, and a peer has
-    /// compacted them. No node compacts a retained entry, so they may be past the local boundary.
+    /// The entries through this index are corrupt, a verified snapshot covers them, and they are
+    /// released. A peer that has compacted them proves that, so they may be past the local boundary.
     case corruption(through: LogIndex)
   }
 

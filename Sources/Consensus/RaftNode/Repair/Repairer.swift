@@ -13,8 +13,8 @@ import Raft
 /// - An entry from a peer is accepted only if its index and term match the local log (Log Matching,
 ///   Raft paper 5.3).
 /// - Corrupt entries are not served to any reader until the segment has been replaced.
-/// - If the peers have compacted the corrupt entries, this node compacts them too, but only when it
-///   has an intact snapshot that covers them.
+/// - If the peers have compacted the corrupt entries or never had them, this node compacts them, but
+///   only when it has an intact snapshot that covers them.
 struct Repairer: ~Copyable {
   /// A step of a repair that involves the core, so that the node has to perform it.
   indirect enum Request {
@@ -352,6 +352,16 @@ struct Repairer: ~Copyable {
       request = requestLeaderSnapshot(
         for: max(range.lowerBound, node.applied + 1), fetch, node.core)
       if node.core.roleKind != .leader { return request }
+    } else if fetch.absenceTerms.count >= max(1, peers(node.core).count),
+      node.applied >= range.upperBound
+    {
+      // Every peer is new and waits for these entries. A snapshot can replace those that are released.
+      let last = range.upperBound
+      if node.snapshots.newest.map({ $0.position.index < last || $0.boundary.index >= last })
+        ?? true
+      {
+        request = compactCorruptEntries(through: last, &node)
+      }
     }
     // The first attempts after a start often fail only because the peers are not connected yet.
     if let suspect = segments.current, suspect.timeout > SuspectSegment.timeoutMin * 2 {
@@ -360,8 +370,7 @@ struct Repairer: ~Copyable {
     return request
   }
 
-  /// Compacts corrupt entries that this node has applied and at least one peer has already
-  /// compacted.
+  /// Compacts corrupt entries that this node has applied and the state machine has released.
   ///
   /// The compaction may remove entries that the node would need to fall back to its previous
   /// snapshot. It therefore requires the newest snapshot to cover the corrupt entries and to have
