@@ -147,6 +147,7 @@ def test_sleeping_groups_are_locked_without_open_files(examples):
     assert "(live)" in walinspect("verify", group).stdout
     walinspect("repair", "--apply", group, status=Exit.LOCKED)
     assert "20 groups" in walinspect("ls", host.directory).stdout
+    assert "belongs to a host" in walinspect("explain", host.directory, status=Exit.NOT_FOUND).stderr
 
 
 def test_corrupt_replica_affects_no_other_group_and_is_copied_again(examples):

@@ -200,6 +200,13 @@ extension DirectoryEvidence {
   /// files may then look like an empty directory, a damaged log or a complete one.
   package static func listFinished(_ directory: any StorageDirectory) throws -> [FileInfo] {
     let files = try directory.list()
+    if files.contains(where: { $0.name == POSIXDirectory.hostFileName }),
+      !files.contains(where: { ManifestHeader.names.contains($0.name) })
+    {
+      throw LogError(
+        .notALogDirectory,
+        "\(directory.path) belongs to a host; pass the directory of one of its groups")
+    }
     guard files.contains(where: { $0.name == FileNames.staging }) else { return files }
     throw LogError(
       .notALogDirectory,

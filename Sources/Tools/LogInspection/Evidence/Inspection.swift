@@ -65,9 +65,6 @@ struct Inspection {
     }
     try self.init(path, directory, isDetached: false, depth: depth, label: label)
     if diagnosis.isUninitialized, !(allowsBootstrap && isNode) {
-      if try directory.list().contains(where: { $0.name == POSIXDirectory.hostFileName }) {
-        throw Self.noLog(path, "it belongs to a host; pass the directory of one of its groups")
-      }
       let isArchive = try directory.list().contains { ArchiveHistory.isDirectory($0.name) }
       throw Self.noLog(
         path,
