@@ -1,9 +1,11 @@
 import LogArchive
 import LogBuffers
 import LogFormat
+import LogStorage
 import Raft
 import RaftLog
 import RaftLogTesting
+import RaftNode
 import SimulatedIO
 import SimulatedStorage
 import Testing
@@ -51,6 +53,66 @@ import Testing
     var count = 0
     for try await _ in try await host.group(name)!.entries() { count += 1 }
     return count
+  }
+
+  private func corrupt(_ payload: Bytes, on disk: SimulatedDisk) throws {
+    let info = try #require(try disk.list().last { SegmentName($0.name) != nil })
+    let file = try disk.open(info.name, .update)
+    let range = try #require(try file.read(info.size, at: 0).array.firstRange(of: payload.array))
+    try file.write(Bytes("?"), at: range.lowerBound)
+  }
+
+  /// Recovers group `a` into the directory `copy` of host 1, and deletes the group.
+  private func prepareImport(_ hosts: Hosts) async throws {
+    let (path, copy) = (try await hosts[2].group("a")!.configuration.directory, SimulatedDisk())
+    _ = try QuorumRecovery(from: hosts.platform(of: 2).disks[path]!.afterProcessCrash())
+      .createCluster(
+        1, at: "host:1", in: copy, options: NodeOptions(), seed: 1, reporter: StorageReporter(nil))
+    hosts.kill(1)
+    hosts[disksOf: 1]["copy"] = copy
+    try hosts.restart(1)
+    try await hosts[1].delete("a")
+  }
+
+  @Test func importOnAHostWithAFastClockExpiresNothing() async throws {
+    try await withHosts { hosts in
+      try await hosts[1].group("a")!.setRetention(age: .seconds(3600))
+      try await hosts.sleep(for: .seconds(5))
+      try await prepareImport(hosts)
+      hosts.platform(of: 1).host.setWallClockError(milliseconds: 86_400_000)
+      try await hosts[1].importGroup("a", from: "copy", members: [1, 2, 3])
+      try await hosts.sleep(for: .seconds(100))
+      #expect(try await entryCount(hosts[3]) == 1)
+    }
+  }
+
+  @Test func importWithoutItsSegmentIsRefused() async throws {
+    try await withHosts { hosts in
+      try await prepareImport(hosts)
+      let disk = hosts.platform(of: 1).disks["copy"]!
+      for file in try disk.list() where SegmentName(file.name) != nil { try disk.remove(file.name) }
+      let result = await code { try await hosts[1].importGroup("a", from: "copy", members: [1]) }
+      #expect(result == .invalidRequest)
+      #expect(try await hosts[1].groups().isEmpty)
+    }
+  }
+
+  @Test func soleMemberWithACorruptAppliedEntryMovesBySnapshot() async throws {
+    struct Words: StateMachine, Codable {
+      var all: [String] = []
+      mutating func apply(_ command: String, context: CommandContext) { all.append(command) }
+    }
+    let hosts = try TestHosts(hosts: 3) {
+      GroupHost($0) { ReplicatedStateMachine(Words(), codec: .json, configuration: $0) }
+    }
+    try await hosts.run(timeout: .seconds(200)) {
+      let (node, words) = (try await hosts[1].create("a", members: [1]), ["damaged", "intact"])
+      for word in words { try await node.perform(word) }
+      try await hosts.sleep(for: .seconds(30))
+      try corrupt(Bytes(words[0]), on: hosts.platform(of: 1).disks[node.configuration.directory]!)
+      try await hosts[1].move("a", from: 1, to: 2)
+      #expect(try await hosts[2].group("a")!.read { $0.all } == words)
+    }
   }
 
   @Test func namesAndMembersAreValidated() async throws {
@@ -336,12 +398,7 @@ import Testing
       let others = hosts.hosts.filter { $0 != intact }
       for id in others {
         let path = try await hosts[id].group("a")!.configuration.directory
-        let disk = hosts.platform(of: id).disks[path]!
-        let info = try #require(try disk.list().last { SegmentName($0.name) != nil })
-        let file = try disk.open(info.name, .update)
-        let range = try #require(
-          try file.read(info.size, at: 0).array.firstRange(of: payload.array))
-        try file.write(Bytes("?"), at: range.lowerBound)
+        try corrupt(payload, on: hosts.platform(of: id).disks[path]!)
       }
       try await hosts[1].setMembers(of: "a", to: Set(others.suffix(2)))
       for id in others.suffix(2) { try hosts.restart(id) }

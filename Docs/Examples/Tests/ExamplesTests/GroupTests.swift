@@ -49,7 +49,7 @@ import Testing
       (restore.id, restore.clusterName) = (configuration.id, "shop-42")
       let path = "\(configuration.directory)/incoming/shop-42"
       try await restore.run(dataDirectory: path)
-      try await host.delete("shop-42")
+      try await host.delete("shop-42")  // omit this on new hosts
       try await host.importGroup("shop-42", from: path, members: members)
       #expect(try await host.group("shop-42")?.read { $0.available } == 5)
     }

@@ -130,6 +130,9 @@ extension HostRuntime {
   }
 
   func importGroup(_ name: String, from path: String, members: Set<NodeID>) async throws {
+    guard !configuration.disabledGroups.contains(name) else {
+      throw GroupError(.invalidRequest, "group \(name) is disabled on this host; enable it first")
+    }
     try await catchUp()
     if try readDirectory({ $0.records[name]?.isDeleted }) == false {
       throw GroupError.groupExists(name)

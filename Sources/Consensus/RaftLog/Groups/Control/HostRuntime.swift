@@ -340,6 +340,9 @@ final class HostRuntime: Sendable {
         "\(path) must contain a cluster named \(name) whose only member is node \(configuration.id); "
           + "restore or recover it with that name and ID")
     }
+    guard recovery?.lossRecord == nil else {
+      throw GroupError(.invalidRequest, "\(path) has lost entries; restore or recover it again")
+    }
     let replica = GroupRecord.Replica(
       host: configuration.id, incarnation: .init(log.manifest.incarnation))
     return GroupRecord.Source(path: path, groupID: .init(log.manifest.group), replica: replica)
@@ -352,6 +355,10 @@ final class HostRuntime: Sendable {
     try? readDirectory {
       ($0.record(of: group), $0.hasIssued(group))
     }
+  }
+
+  func isImporting(_ group: GroupIdentity) -> Bool {
+    directory.withLock { $0.record(of: group)?.source != nil }
   }
 
   /// Whether a stored group is known not to be one of this cluster.

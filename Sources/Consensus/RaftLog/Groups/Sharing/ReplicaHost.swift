@@ -24,12 +24,14 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
   let idleTimeout: Duration?
   let state = BargingMutex(State())
   private let loop: any NodeHost
+  private let startedAsImport: Bool
   /// Called when the node has opened its log, has become the leader or has stopped.
   private let didChange: @Sendable () -> Void
   private lazy var sessions = GroupSessions(of: self)
 
   init(_ group: GroupIdentity, in runtime: HostRuntime, didChange: @escaping @Sendable () -> Void) {
     (self.group, self.runtime, self.didChange) = (group, runtime, didChange)
+    startedAsImport = runtime.isImporting(group)
     let loops = runtime.platform.loops
     loop = loops[loops.count - 1 - Int(group.serial % UInt64(max(loops.count - 1, 1)))]
     idleTimeout = group == .directory ? nil : runtime.configuration.idleTimeout
@@ -130,7 +132,13 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
   // MARK: NodeHost
 
   var now: Duration { loop.now }
-  var wallClockMilliseconds: UInt64 { loop.wallClockMilliseconds }
+  /// An imported replica starts as a sole voter, so it uses the time on which the hosts have agreed.
+  var wallClockMilliseconds: UInt64 {
+    guard startedAsImport, runtime.isImporting(group),
+      let directory = runtime.supervisor(of: 0)?.replica?.node
+    else { return loop.wallClockMilliseconds }
+    return directory.time.milliseconds
+  }
   var isOnLoop: Bool { loop.isOnLoop }
   var turns: TurnScheduler { loop.turns }
   func nextRandom() -> UInt64 { loop.nextRandom() }
