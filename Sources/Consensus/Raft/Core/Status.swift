@@ -200,6 +200,12 @@ extension RaftCore {
   /// The number of members in the active configuration.
   package var memberCount: Int { server.configuration.members.count }
 
+  /// The members of the previous configuration, until the active one is committed.
+  package var previousMembers: [NodeID] {
+    guard configurationIndex > commitIndex else { return [] }
+    return server.log.configurations.active(configurationIndex - 1).configuration.members.map(\.id)
+  }
+
   /// The unreadable entries that may be configurations. While there are any, the active
   /// configuration may be out of date and the node does not campaign.
   public var unknownConfigurations: RangeSet<LogIndex> { server.log.unknownConfigurations }

@@ -87,13 +87,12 @@ struct Repairer: ~Copyable {
 
   /// Returns the nodes with which this node exchanges repair requests.
   ///
-  /// These are the other members, plus the leader if it is no longer in the configuration. A
-  /// removed leader continues to lead until it has committed its removal, and a corrupt entry may
-  /// have to be repaired before it can do so.
+  /// These are the other members, the leader, and the nodes whose removal is not committed. A
+  /// corrupt entry may have to be repaired before that removal can commit.
   private func peers(_ core: borrowing RaftCore) -> [NodeID] {
     let id = core.id
     let members = core.status.configuration.configuration.members.map(\.id).filter { $0 != id }
-    let others = Set(configuration.contacts + [core.leaderHint ?? id])
+    let others = Set(configuration.contacts + core.previousMembers + [core.leaderHint ?? id])
     return members + others.subtracting(members + [id]).sorted()
   }
 
