@@ -368,6 +368,13 @@ package final class NodeHandle: Sendable {
     try await administer { $0.takeSnapshot($1) }
   }
 
+  /// See `Archiver.handOver`.
+  package func handOverArchive() async throws(ReplicatedLogError) -> Bool {
+    try await administer { loop, reply in
+      reply.succeed(loop.stage.member.flatMap { $0.archiver?.handOver($0) } ?? true)
+    }
+  }
+
   package func scrub() async throws(ReplicatedLogError) -> ScrubReport {
     try await administer { $0.scrub($1) }
   }
