@@ -56,10 +56,13 @@ import Testing
   }
 
   private func corrupt(_ payload: Bytes, on disk: SimulatedDisk) throws {
-    let info = try #require(try disk.list().last { SegmentName($0.name) != nil })
-    let file = try disk.open(info.name, .update)
-    let range = try #require(try file.read(info.size, at: 0).array.firstRange(of: payload.array))
-    try file.write(Bytes("?"), at: range.lowerBound)
+    for info in try disk.list() where SegmentName(info.name) != nil {
+      let file = try disk.open(info.name, .update)
+      if let range = try file.read(info.size, at: 0).array.firstRange(of: payload.array) {
+        return try file.write(Bytes("?"), at: range.lowerBound)
+      }
+    }
+    Issue.record("no segment contains the payload")
   }
 
   /// Recovers group `a` into the directory `copy` of host 1, and deletes the group.
@@ -112,6 +115,95 @@ import Testing
       try corrupt(Bytes(words[0]), on: hosts.platform(of: 1).disks[node.configuration.directory]!)
       try await hosts[1].move("a", from: 1, to: 2)
       #expect(try await hosts[2].group("a")!.read { $0.all } == words)
+    }
+  }
+
+  @Test func interruptedImportCanBeRepeated() async throws {
+    try await withHosts { hosts in
+      try await prepareImport(hosts)
+      hosts.kill(3)
+      async let first = code { try await hosts[1].importGroup("a", from: "copy", members: [1, 3]) }
+      try await hosts.sleep(for: .seconds(10))
+      try hosts.restart(1)
+      #expect(await first == .stopped)
+      async let second: Void = hosts[1].importGroup("a", from: "copy", members: [1, 3])
+      try await hosts.sleep(for: .seconds(20))
+      try hosts.restart(3)
+      try await second
+      #expect(try await entryCount(hosts[3]) == 1)
+    }
+  }
+
+  @Test(arguments: [false, true]) func moveLeavesNoGapInTheArchive(isDown: Bool) async throws {
+    let store = SimulatedArchiveStore()
+    try await withHosts(members: [1], store: store) { hosts in
+      let log = try await hosts[1].group("a")!
+      for round in 0..<3 {
+        try await hosts.sleep(for: .seconds(30))
+        store.isAvailable = round < 2 || !isDown
+        for _ in 0..<5 { try await log.trim(before: log.append([2])) }
+        _ = try await log.takeSnapshot()
+      }
+      try await hosts[2].setMembers(of: "a", to: [2, 3])
+      let last = try await hosts[2].group("a")!.append([3])
+      try await hosts.sleep(for: .seconds(30))
+      #expect(hosts[1].status()?.replicas.count == (isDown ? 1 : 0))
+      store.isAvailable = true
+      try await hosts.sleep(for: .seconds(30))
+      func points() throws -> [ClosedRange<LogIndex>] {
+        try Archive(store: store).catalog().restorePoints
+      }
+      #expect(try points().count == 1 && points()[0].contains(last))
+      #expect(hosts[1].status()?.replicas.count == 0)
+    }
+  }
+
+  @Test func leavingVoterRepairsTheEntryThatBlocksItsRemoval() async throws {
+    try await withHosts(5, members: [1], configure: { $0.balancesLeaders = false }) { hosts in
+      try await hosts[1].setMembers(of: "a", to: [1, 2, 3])
+      hosts.kill(3)
+      let (log, payload) = (try await hosts[1].group("a")!, Bytes("an entry that host 3 lacks"))
+      for entry in [payload, [2]] { try await log.append(entry) }
+      try await hosts.sleep(for: .seconds(30))
+      try corrupt(payload, on: hosts.platform(of: 1).disks[log.configuration.directory]!)
+      hosts.kill(2)
+      try hosts.restart(3)
+      try await hosts.sleep(for: .seconds(3))
+      async let change: Void = hosts[1].setMembers(of: "a", to: [1, 3])
+      try await hosts.sleep(for: .seconds(20))
+      #expect(try await log.status()?.members.map(\.id) == [1, 3])
+      try hosts.restart(2)
+      try await change
+      #expect(try await entryCount(hosts[3]) == 3)
+    }
+  }
+
+  @Test(arguments: [(2, 3), (3, 2)] as [(NodeID, NodeID)])
+  func hostIsToldToStopOnlyOnceItsVoteIsNotNeeded(down: NodeID, removed: NodeID) async throws {
+    try await withHosts(members: [1]) { hosts in
+      hosts.kill(down)
+      #expect(await code { try await hosts[1].removeHost(removed) } == .unavailable)
+      #expect(hosts[removed].readiness().reason != .removed)
+      try hosts.restart(down)
+      try await hosts.sleep(for: .seconds(20))
+      try await hosts[1].removeHost(removed)
+      try await hosts.sleep(for: .seconds(5))
+      #expect(hosts[removed].readiness().reason == .removed)
+    }
+  }
+
+  @Test func groupThatShrinksRepairsTheFollowerThatStays() async throws {
+    try await withHosts(configure: { $0.balancesLeaders = false }) { hosts in
+      try await hosts.sleep(for: .seconds(30))
+      let (leader, follower) = (leader(hosts), leader(hosts) % 3 + 1)
+      let path = try await hosts[follower].group("a")!.configuration.directory
+      for name in VoteFile.names {
+        try hosts.platform(of: follower).disks[path]!.open(name, .update).write([1, 2, 3], at: 40)
+      }
+      try await hosts[1].setMembers(of: "a", to: [leader, follower])
+      try hosts.restart(follower)
+      try await hosts.sleep(for: .seconds(10))
+      #expect(try await entryCount(hosts[follower]) == 1)
     }
   }
 

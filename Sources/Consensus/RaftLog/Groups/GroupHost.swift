@@ -323,7 +323,8 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
 
   /// Creates a new generation of a group from a restore or a quorum recovery.
   ///
-  /// The call waits like `setMembers` until all members have copied the log.
+  /// The call waits like `setMembers` until all members have copied the log. An interrupted import
+  /// continues, and the same call waits for it again.
   ///
   /// - Parameters:
   ///   - name: The name of the group, which must be free, and must be the log's cluster name.

@@ -140,7 +140,7 @@ struct RecoverQuorum: RaftlogCommand {
       Start your application on that directory, with this node as its only member. For a server,
       run this command, adding any other options that it had before:
         raftlog serve --id \(id) --data \(target)\(peers) --client HOST:PORT\(name)
-      Replace HOST:PORT with the node's client address.
+      Replace HOST:PORT with the node's client address. For a hosted group, call importGroup instead.
       """)
     guard !peerAddress.isEmpty else { return .clean }
     print(

@@ -32,6 +32,8 @@ struct GroupDirectory: Codable, Sendable {
     case enroll(GroupRecord.Replica, replacing: GroupRecord.ID?, revision: Int)
     /// The enrolled hosts stop waiting for the others.
     case found
+    /// A host has found its replica intact.
+    case scrubbed(NodeID, revision: Int)
     /// A leader has committed the wanted configuration.
     case settle([GroupRecord.Replica], revision: Int, index: LogIndex)
     /// A host has an unlisted replica, which it deletes once the group has settled again.
@@ -42,12 +44,17 @@ struct GroupDirectory: Codable, Sendable {
 
   private(set) var hosts: [Host] = []
   private(set) var removedHosts: [NodeID] = []
+  /// The removed hosts that may still be voters of the directory group, or nil if there are none.
+  private var leavingHosts: [NodeID]?
   /// The record of the directory group itself has the empty name.
   private(set) var records: [String: GroupRecord] = [:]
   /// See `GroupIdentity.serial`.
   private(set) var lastSerial: UInt64 = 0
   /// The serials that may have been issued before this state was rolled back.
   private var forgotten: [ClosedRange<UInt64>] = []
+
+  /// The removed hosts that can be stopped.
+  var releasedHosts: [NodeID] { removedHosts.filter { leavingHosts?.contains($0) != true } }
 
   func record(of group: GroupIdentity) -> GroupRecord? {
     records[group.name].flatMap { $0.generation == group.generation ? $0 : nil }
@@ -98,6 +105,7 @@ struct GroupDirectory: Codable, Sendable {
     }
     let ids = hosts.map(\.id)
     records[""]?.hosts = ids
+    if records[""]?.isSettled == true { leavingHosts = nil }
   }
 
   // MARK: Groups
@@ -155,6 +163,9 @@ struct GroupDirectory: Codable, Sendable {
         GroupRecord.ID(UID(initialConfiguration: $0))
       }
       record.isSettled = record.replicas.count == record.hosts.count
+    case .scrubbed(let host, let revision):
+      guard revision == record.revision else { return }
+      record.scrubbed = record.hosts.filter { $0 == host || record.scrubbed?.contains($0) == true }
     case .confirm: (record.revision, record.isSettled) = (record.revision + 1, false)
     case .settle(let replicas, let revision, let index):
       guard revision == record.revision, replicas == record.replicas else { return }
@@ -227,5 +238,6 @@ struct GroupDirectory: Codable, Sendable {
     }
     hosts.remove(at: i)
     removedHosts.append(host)
+    leavingHosts = (leavingHosts ?? []) + [host]
   }
 }

@@ -51,7 +51,7 @@ final class HostMonitor: @unchecked Sendable {
     let problem = checkLanes() ?? checkDisk(at: now, probes: isRound)
     runtime.record(problem)
     checkClock()
-    let (hosts, removed) = runtime.directory.withLock { ($0.hosts, $0.removedHosts) }
+    let (hosts, removed) = runtime.directory.withLock { ($0.hosts, $0.releasedHosts) }
     if removed.contains(runtime.configuration.id)
       || runtime.network.loads.values.contains(where: \.isReceiverRemoved)
     {

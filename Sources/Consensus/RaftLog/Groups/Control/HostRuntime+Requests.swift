@@ -134,21 +134,30 @@ extension HostRuntime {
       throw GroupError(.invalidRequest, "group \(name) is disabled on this host; enable it first")
     }
     try await catchUp()
-    if try readDirectory({ $0.records[name]?.isDeleted }) == false {
-      throw GroupError.groupExists(name)
+    let group: GroupIdentity
+    if let record = try readDirectory({ $0.records[name] }), !record.isDeleted {
+      // Only a repetition of the call that has moved the directory can continue.
+      guard record.source?.path == path, record.source?.replica.host == configuration.id,
+        Set(record.hosts) == members,
+        [nil, record.source].contains(try? await readSource(at: path, for: name))
+      else { throw GroupError.groupExists(name) }
+      group = record.identity
+    } else {
+      group = try await create(name, on: members, from: readSource(at: path, for: name)).identity
     }
-    let lane = LanePool.Lane(.capture, of: .directory, in: pool(for: .capture))
-    let source = try await lane.perform { [self] in
-      do {
-        return try self.source(at: path, for: name)
-      } catch {
-        throw GroupError(.invalidRequest, "\(error)")
-      }
-    }
-    let group = try await create(name, on: members, from: source).identity
     try await wait(isLimited: false) {
       try requireHealthy(supervisor(of: group.generation))
       return try record(of: group).isSettled ? nil : ""
+    }
+  }
+
+  private func readSource(at path: String, for name: String) async throws -> GroupRecord.Source {
+    try await LanePool.Lane(.capture, of: .directory, in: pool(for: .capture)).perform { [self] in
+      do {
+        return try source(at: path, for: name)
+      } catch {
+        throw GroupError(.invalidRequest, "\(error)")
+      }
     }
   }
 
@@ -194,13 +203,15 @@ extension HostRuntime {
   /// An operator stops a removed host, so the others must be a quorum without it.
   func removeHost(_ host: NodeID) async throws {
     try await catchUp()
-    let hosts = try readDirectory { $0.hosts.map(\.id) }
-    let down = hosts.filter { !network.isUp($0) }
-    guard !hosts.contains(host) || down.contains(host) || down.count < hosts.count / 2 else {
-      throw GroupError(
-        .unavailable,
-        "without host \(host), too few of the hosts \(hosts) would be reachable; first start or "
-          + "remove hosts \(down)")
+    try await wait {
+      let (hosts, loads) = (try readDirectory { $0.hosts.map(\.id) }, network.loads)
+      let down = hosts.filter { $0 != configuration.id && loads[$0]?.hasDirectoryLeader != true }
+      guard hosts.contains(host), !down.contains(host), down.count >= hosts.count / 2 else {
+        return nil
+      }
+      return
+        "without host \(host), too few of the hosts \(hosts) would work; first start, repair or "
+        + "remove hosts \(down)"
     }
     try await changeHosts(.removeHost(host))
   }

@@ -5,13 +5,19 @@ import Raft
 extension ReplicaSupervisor {
   private enum Step {
     case change(ClusterChange)
-    /// A member is catching up, or a change has yet to commit.
+    /// A member is catching up or scrubbing, or a change has yet to commit.
     case wait(for: NodeID?)
-    case resign
+    case resign, scrub
     case settle(LogIndex)
   }
 
   func reconcileMembers() async throws {
+    // The leader's report asks the other members to scrub too.
+    if let openNode, let record = runtime.view(of: group)?.record, record.hosts.contains(localID),
+      record.scrubbed?.contains(localID) == false
+    {
+      try await scrub(openNode, for: record)
+    }
     guard let node, case let view = node.leadershipPublisher.current, view.isLeader,
       let (step, record) = try await nextStep(of: node, in: view.term)
     else { return }
@@ -25,7 +31,6 @@ extension ReplicaSupervisor {
     defer { queuedChange = nil }
     try await runtime.changes(on: target).pass(ticket) {
       guard isWanted(record.revision) else { return }
-      var isScrubbed = false
       while true {
         // With these reads, the record is at least as new as any that an earlier leader has used.
         _ = try await node.preparedRuntime.attemptLinearizableRead()
@@ -33,15 +38,8 @@ extension ReplicaSupervisor {
         guard let (step, record) = try await nextStep(of: node, in: view.term) else { return }
         switch step {
         case .change(let change):
-          // The member that leaves may have the only intact copy of an entry.
-          if case .remove(let host) = change,
-            record.hosts == [localID] || !record.hosts.contains(host) && runtime.network.isUp(host),
-            !exchange(&isScrubbed, with: true),
-            let file = try await node.scrub().corruptFiles.first
-          {
-            throw GroupError(.replicaFailed, file)
-          }
           try await node.preparedRuntime.changeCluster(change, in: view.term)
+        case .scrub: try await scrub(node, for: record)
         case .resign: try await transferLeadership { record.hosts.contains($0.id) }
         case .wait: try await runtime.pause(for: runtime.electionTimeout / 15)
         case .settle(let index):
@@ -50,6 +48,13 @@ extension ReplicaSupervisor {
         }
       }
     }
+  }
+
+  private func scrub(_ node: ClusterNode, for record: GroupRecord) async throws {
+    if let file = try await node.scrub().corruptFiles.first {
+      throw GroupError(.replicaFailed, file)
+    }
+    try await runtime.change(group, .scrubbed(localID, revision: record.revision))
   }
 
   /// Returns whether the node runs, and the group's record still has this revision.
@@ -94,7 +99,10 @@ extension ReplicaSupervisor {
     let responsive = status.peers.filter(\.isResponsive).map(\.id).filter(isUp)
     let others = unwanted.map(\.id)
     if let host = others.first(where: { !responsive.contains($0) }) ?? others.first {
-      return .change(.remove(host))
+      // The group may depend on this voter, unless a majority of those that stay is intact.
+      guard isUp(host) || record.hosts == [localID] else { return .change(.remove(host)) }
+      guard let scrubbed = record.scrubbed, scrubbed.contains(localID) else { return .scrub }
+      return scrubbed.count > record.hosts.count / 2 ? .change(.remove(host)) : .wait(for: nil)
     }
     return record.isSettled ? nil : .settle(status.configuration.index)
   }
