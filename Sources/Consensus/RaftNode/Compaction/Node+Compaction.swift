@@ -74,10 +74,10 @@ extension Node {
     space.fits(logBytes: engine.bytes(after: index - 1))
   }
 
-  /// The last corrupt entry of a node without peers, and whether the state machine retains it.
+  /// The last corrupt entry, if no peer can have it, and whether the state machine retains it.
   package var lostEntry: (index: LogIndex, isRetained: Bool)? {
     let index = repairer.lastCorruptIndex
-    return index >= firstIndex && index <= applied && isSoleMember
+    return index >= firstIndex && index <= applied && (isSoleMember || repairer.blocksAllPeers)
       ? (index, index > releasedIndex) : nil
   }
 

@@ -38,6 +38,9 @@ struct Repairer: ~Copyable {
   /// Whether `advance` has not run yet, so that the segments queued at startup are waiting for it.
   private var isStarting = true
 
+  /// The last corrupt entry that was applied here, and that every peer reported as absent.
+  private var absentIndex: LogIndex = 0
+
   /// Queues the scrubs of `suspects`, and starts periodic scrubs unless `cycle` is `nil`.
   init(suspects: [SegmentRecord], cycle: Duration?, seed: UInt64, at now: Duration) {
     segments = SegmentScrubber(cycle: cycle, seed: seed)
@@ -78,6 +81,9 @@ struct Repairer: ~Copyable {
   var lastCorruptIndex: LogIndex {
     segments.suspects.lazy.compactMap { $0.missing?.last?.upperBound }.max() ?? 0
   }
+
+  /// Whether all peers are new, and wait for a corrupt entry.
+  var blocksAllPeers: Bool { isCorrupt(absentIndex) }
 
   /// Returns whether this node has no peers.
   func isSoleMember(_ core: borrowing RaftCore) -> Bool {
@@ -356,6 +362,7 @@ struct Repairer: ~Copyable {
     {
       // Every peer is new and waits for these entries. A snapshot can replace those that are released.
       let last = range.upperBound
+      absentIndex = last
       if node.snapshots.newest.map({ $0.position.index < last || $0.boundary.index >= last })
         ?? true
       {

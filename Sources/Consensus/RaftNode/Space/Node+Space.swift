@@ -70,10 +70,13 @@ extension Node {
   /// The estimated size of the log and the published snapshots.
   package var fileBytes: Int { engine.diskBytes + newestSnapshotBytes + snapshots.olderBytes }
 
-  /// Whether another group or `segmentToShrink` waits for the space that a snapshot may free.
+  /// Whether another group, `segmentToShrink` or a new peer waits for the compaction after a snapshot.
   var owesSnapshot: Bool {
     now < space.release.end && snapshotIndex ?? 0 < space.release.index
       || engine.shrinksStart && snapshots.newest?.boundary.index ?? 0 < releasedIndex
+      || repairer.blocksAllPeers
+        && lostEntry.map { !$0.isRetained && snapshots.newest?.boundary.index ?? 0 < $0.index }
+          == true
   }
 
   var isDeletingFiles: Bool { engine.isFreeingSpace || state.snapshotLane.isRemovingFiles }

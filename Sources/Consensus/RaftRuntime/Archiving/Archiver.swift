@@ -64,9 +64,6 @@ final class Archiver: @unchecked Sendable {
   /// The first entry of a gap that this follower can fill, and how long it leaves that to the leader.
   private var gap: (index: LogIndex, deadline: Duration)?
 
-  /// The applied index at which `handOver` has found nothing left to upload.
-  private var handedOverIndex: LogIndex = 0
-
   private let options: ArchiveOptions
   private let lane: ArchiveLane
   private let reporter: ArchiveReporter
@@ -114,14 +111,6 @@ final class Archiver: @unchecked Sendable {
       return true
     }
     startIfDue(member)
-    return false
-  }
-
-  /// Fills the gap that the remaining members leave if they have started from a snapshot. A removed
-  /// node calls this until it returns `true`, and can then be deleted.
-  func handOver(_ member: OpenMember) -> Bool {
-    guard handedOverIndex < member.node.applied else { return true }
-    if !isBusy, host.now >= retryTime { survey(member, isLeaving: true) }
     return false
   }
 
@@ -205,7 +194,7 @@ final class Archiver: @unchecked Sendable {
       entryBytesMax: member.node.budget.restoredEntryBytesMax)
   }
 
-  private func survey(_ member: OpenMember, isLeaving: Bool = false) {
+  private func survey(_ member: OpenMember) {
     (isBusy, latest, listing) = (true, (host.now, member.node.appendedBytes), nil)
     let due = expected.flatMap { $0.deadline <= host.now ? $0.index : nil }
     run { [lane, log = source(member)] in
@@ -213,14 +202,8 @@ final class Archiver: @unchecked Sendable {
       return log.epochs.epochs.isEmpty || lane.report.isForked ? [] : lane.fillableGaps
     } then: { [self] (gaps: [Range<LogIndex>], member) in
       // A node that lags by many terms cannot relate its log to the archive. The leader can.
-      let (isForked, last) = (
-        report.take()?.isForked == true, status.restorePoints?.upperBound ?? 0
-      )
-      // A leader holds all entries after its first upload.
-      let isCovered =
-        last >= member.node.applied || member.node.coreTerms.term(at: last) == member.node.term
-      if isLeaving, gaps.isEmpty, isCovered || isForked { handedOverIndex = member.node.applied }
-      if let due, last < due {
+      report = nil
+      if let due, status.restorePoints?.upperBound ?? 0 < due {
         return fail(ArchiveLane.Failure.notUploaded(due), member)
       }
       if due != nil || expected == nil {
@@ -230,7 +213,7 @@ final class Archiver: @unchecked Sendable {
       if gap?.index != gaps.first?.lowerBound {
         gap = gaps.first.map { ($0.lowerBound, host.now + options.interval + Self.uploadAllowance) }
       }
-      guard let gap, isLeaving || gap.deadline <= host.now else { return succeed() }
+      guard let gap, gap.deadline <= host.now else { return succeed() }
       let steps = Deque(gaps.map(ArchiveLane.Step.entries))
       advance(Round(term: nil, start: host.now, committed: .max, steps: steps), member)
     }

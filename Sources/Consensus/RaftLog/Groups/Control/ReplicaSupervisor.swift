@@ -354,11 +354,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   private func deleteIfReleased() async throws -> Bool {
     guard group != .directory, let (record, isIssued) = runtime.view(of: group), isIssued
     else { return false }
-    if let record, !record.isDeleted, !isDeleting {
-      guard try await isReleased(by: record) else { return false }
-      if try await openNode?.preparedRuntime.handOverArchive() == false {
-        throw GroupError(.unavailable, "the archive may still need entries of this replica")
-      }
+    if let record, !record.isDeleted, !isDeleting, try await !isReleased(by: record) {
+      return false
     }
     (isDeleting, stored, restart.time) = (true, nil, .zero)
     await stopNode()
