@@ -82,6 +82,7 @@ extension ClusterNode {
 
   /// Removes a member. Call this on the leader, which may remove itself.
   ///
+  /// First `scrub` the remaining voters, because they cannot be repaired from a removed node.
   /// Stop the removed node afterwards. Writes that are in flight when a leader removes itself can
   /// fail with `unknownOutcome`. To avoid that, transfer its leadership first.
   ///

@@ -200,6 +200,33 @@ def test_single_node_reports_a_corrupt_record(cluster):
     check(node, "s", range(100, last + 1))
 
 
+def test_node_joins_once_a_corrupt_record_is_deleted(cluster):
+    cluster.start("--scrub-every", "off", size=1)
+    node, new, last = cluster[1], Node(cluster, 2), count(24 * MIB)
+    append(node, "s", last, batch=1)
+    corrupt(node, "s", 5)
+    new.start("--join", node.peer_address, peers=[new])
+    cluster.nodes.append(new)
+    node.call("RAFT", "ADD", 2, new.peer_address)
+    cluster.wait_until(lambda: node.metric("raftlog_corrupt_files_total"), "the damage is found")
+    node.call("XDEL", "s", 5)
+    cluster.wait_until(lambda: new.status()["ready"] == "yes", "the node joins")
+    check(new, "s", [n for n in range(1, last + 1) if n != 5])
+
+
+def test_removal_first_repairs_the_remaining_voter(cluster):
+    cluster.start("--scrub-every", "off", size=2)
+    leader, node = cluster.leader(), cluster.follower()
+    append(leader, "s", 10, batch=1)
+    cluster.converge()
+    corrupt(node, "s", 5)
+    raftlog("members", "remove", leader.id, "--at", leader.client_address)
+    leader.stop()
+    node.stop()
+    node.start()
+    check(node, "s", range(1, 11))
+
+
 def test_slow_reader_receives_records_that_are_trimmed_during_its_reply(cluster):
     cluster.start("--log-max", "96MiB", size=1)
     node, last = cluster[1], count(48 * MIB)

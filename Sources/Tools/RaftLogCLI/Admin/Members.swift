@@ -14,6 +14,7 @@ struct Members: ParsableCommand {
 
       Exit status:
          0  success
+         2  a remaining voter has corruption that it could not repair
          5  the leader is unavailable, access was denied, or the outcome of the
             change is unknown
         65  the leader rejected the change
@@ -105,7 +106,8 @@ struct Members: ParsableCommand {
 
   struct Remove: RaftlogCommand {
     static let configuration = CommandConfiguration(
-      abstract: "Removes a member from the cluster. Stop its process afterwards.")
+      abstract: "Removes a member from the cluster. Stop its process afterwards.",
+      discussion: "Before a voter is removed, the other reachable voters scrub their logs.")
 
     @Argument(help: "The member's ID.")
     var id: NodeID
@@ -113,7 +115,9 @@ struct Members: ParsableCommand {
     @OptionGroup var connection: ConnectionOptions
 
     func execute() throws -> ExitStatus {
-      try MembershipSession(connection).submit(["RAFT", "REMOVE", "\(id)"])
+      let session = try MembershipSession(connection)
+      try session.scrubVoters(beforeRemoving: id)
+      try session.submit(["RAFT", "REMOVE", "\(id)"])
       return .clean
     }
   }

@@ -48,6 +48,31 @@ struct MembershipSession {
     }
   }
 
+  /// Repairs the other reachable voters, because the one that leaves may have the only intact copy.
+  func scrubVoters(beforeRemoving id: NodeID) throws {
+    let voters = try members().filter { $0.fields["suffrage"] == "voter" }
+    guard voters.contains(where: { $0.id == id }) else { return }
+    let (listed, progress) = (blocking { await client.fetchStatuses() }, ProgressLine("scrubbing"))
+    for (voter, fields) in voters where voter != id && fields["responsive"] != "no" {
+      let advertised = fields["client"].flatMap { PeerAddress("\(voter)=\($0)") }
+      let report =
+        listed.first { $0["id"] == "\(voter)" }
+        ?? advertised.map { node in blocking { await client.fetchStatus(of: node) } }
+      guard let report, report.error == nil else {
+        throw CommandFailure(
+          .ioError, "cannot reach node \(voter) to scrub it; list its address in --at")
+      }
+      progress.show("node \(voter)")
+      guard let reason = try Scrub.send("SCRUB", to: report.node, with: client).errorMessage
+      else { continue }
+      guard reason.hasPrefix("MISCONF") else { throw CommandFailure(.ioError, reason) }
+      throw CommandFailure(
+        .corrupt,
+        "node \(id) was not removed, because node \(voter) failed its scrub: \(reason); repair "
+          + "that node, or skip the check with RAFT REMOVE")
+    }
+  }
+
   /// Waits until the node is a voter in the committed configuration. Returns early if the node's
   /// suffrage is `learner`, because only `joining` members are promoted automatically.
   func waitUntilVoter(_ id: NodeID) throws {

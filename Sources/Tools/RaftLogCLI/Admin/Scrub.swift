@@ -29,7 +29,7 @@ struct Scrub: RaftlogCommand {
     var allIntact = true
     for node in client.nodes {
       let name = node.address
-      let reply = try send("SCRUB", to: node, with: client)
+      let reply = try Self.send("SCRUB", to: node, with: client)
       guard case .array(let counts) = reply, counts.count == 2,
         case .integer(let segments) = counts[0], case .integer(let repaired) = counts[1]
       else {
@@ -55,7 +55,7 @@ struct Scrub: RaftlogCommand {
       }
     }
     let earlier = comparisonIDs()[0]
-    let reply = try send("VERIFY", to: client.nodes[0], with: client)
+    let reply = try Self.send("VERIFY", to: client.nodes[0], with: client)
     if case .simple(let summary) = reply {
       try StandardOutput.line(summary)
       // Nothing on disk can tell a member from a copy of its directory.
@@ -72,7 +72,7 @@ struct Scrub: RaftlogCommand {
     return message.hasPrefix("DIVERGED") ? .corrupt : .ioError
   }
 
-  private func send(_ subcommand: String, to node: PeerAddress, with client: AdminClient) throws
+  static func send(_ subcommand: String, to node: PeerAddress, with client: AdminClient) throws
     -> Reply
   {
     try blocking { () async throws(ClientError) in
