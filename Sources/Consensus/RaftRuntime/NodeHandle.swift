@@ -370,7 +370,9 @@ package final class NodeHandle: Sendable {
 
   /// See `Archiver.handOver`.
   package func handOverArchive() async throws(ReplicatedLogError) -> Bool {
-    try await administer { loop, reply in
+    // A node fills only the gaps whose end it has applied.
+    _ = try await appliedState(.linearizable)
+    return try await administer { loop, reply in
       reply.succeed(loop.stage.member.flatMap { $0.archiver?.handOver($0) } ?? true)
     }
   }

@@ -144,11 +144,16 @@ import Testing
         for _ in 0..<5 { try await log.trim(before: log.append([2])) }
         _ = try await log.takeSnapshot()
       }
-      try await hosts[2].setMembers(of: "a", to: [2, 3])
+      async let move: Void = hosts[2].setMembers(of: "a", to: [2, 3])
+      try await hosts.sleep(for: .seconds(10))
       let last = try await hosts[2].group("a")!.append([3])
+      try await hosts[2].group("a")!.trim(before: last)
+      for host in NodeID(2)...3 { _ = try await hosts[host].group("a")!.takeSnapshot() }
+      try hosts.restart(1)
       try await hosts.sleep(for: .seconds(30))
       #expect(hosts[1].status()?.replicas.count == (isDown ? 1 : 0))
       store.isAvailable = true
+      try await move
       try await hosts.sleep(for: .seconds(30))
       func points() throws -> [ClosedRange<LogIndex>] {
         try Archive(store: store).catalog().restorePoints
@@ -169,11 +174,12 @@ import Testing
       hosts.kill(2)
       try hosts.restart(3)
       try await hosts.sleep(for: .seconds(3))
-      async let change: Void = hosts[1].setMembers(of: "a", to: [1, 3])
+      async let change = log.remove(2)
       try await hosts.sleep(for: .seconds(20))
       #expect(try await log.status()?.members.map(\.id) == [1, 3])
       try hosts.restart(2)
-      try await change
+      _ = try? await change
+      try await hosts.sleep(for: .seconds(30))
       #expect(try await entryCount(hosts[3]) == 3)
     }
   }
@@ -479,7 +485,8 @@ import Testing
     }
   }
 
-  @Test(arguments: NodeID(1)...5) func groupThatShrinksKeepsAnIntactCopy(intact: NodeID)
+  @Test(arguments: NodeID(1)...5, [false, true])
+  func groupThatShrinksKeepsAnIntactCopy(intact: NodeID, isDown: Bool)
     async throws
   {
     try await withHosts(5, members: [1, 2, 3, 4, 5]) { hosts in
@@ -492,7 +499,12 @@ import Testing
         let path = try await hosts[id].group("a")!.configuration.directory
         try corrupt(payload, on: hosts.platform(of: id).disks[path]!)
       }
-      try await hosts[1].setMembers(of: "a", to: Set(others.suffix(2)))
+      if isDown { hosts.kill(intact) }
+      try await hosts.sleep(for: .seconds(5))
+      async let change: Void = hosts[others[3]].setMembers(of: "a", to: Set(others.suffix(2)))
+      try await hosts.sleep(for: .seconds(20))
+      if isDown { try hosts.restart(intact) }
+      try await change
       for id in others.suffix(2) { try hosts.restart(id) }
       try await hosts.sleep(for: .seconds(30))
       #expect(try await entryCount(hosts[others[3]]) == 3)

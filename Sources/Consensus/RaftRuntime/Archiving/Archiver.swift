@@ -64,6 +64,9 @@ final class Archiver: @unchecked Sendable {
   /// The first entry of a gap that this follower can fill, and how long it leaves that to the leader.
   private var gap: (index: LogIndex, deadline: Duration)?
 
+  /// When `handOver` found no gap that this node could fill.
+  private var gaplessTime: Duration?
+
   private let options: ArchiveOptions
   private let lane: ArchiveLane
   private let reporter: ArchiveReporter
@@ -111,6 +114,16 @@ final class Archiver: @unchecked Sendable {
       return true
     }
     startIfDue(member)
+    return false
+  }
+
+  /// Fills the gap that a leader leaves if it has started from a snapshot. A follower that is to be
+  /// removed calls this until it returns `true`.
+  func handOver(_ member: OpenMember) -> Bool {
+    if let time = gaplessTime.take(), host.now < time + Self.retryDelayMax { return true }
+    if !isBusy, host.now >= retryTime, member.node.roleKind != .leader {
+      survey(member, isLeaving: true)
+    }
     return false
   }
 
@@ -194,7 +207,7 @@ final class Archiver: @unchecked Sendable {
       entryBytesMax: member.node.budget.restoredEntryBytesMax)
   }
 
-  private func survey(_ member: OpenMember) {
+  private func survey(_ member: OpenMember, isLeaving: Bool = false) {
     (isBusy, latest, listing) = (true, (host.now, member.node.appendedBytes), nil)
     let due = expected.flatMap { $0.deadline <= host.now ? $0.index : nil }
     run { [lane, log = source(member)] in
@@ -203,6 +216,7 @@ final class Archiver: @unchecked Sendable {
     } then: { [self] (gaps: [Range<LogIndex>], member) in
       // A node that lags by many terms cannot relate its log to the archive. The leader can.
       report = nil
+      if isLeaving, gaps.isEmpty { gaplessTime = host.now }
       if let due, status.restorePoints?.upperBound ?? 0 < due {
         return fail(ArchiveLane.Failure.notUploaded(due), member)
       }
@@ -213,7 +227,7 @@ final class Archiver: @unchecked Sendable {
       if gap?.index != gaps.first?.lowerBound {
         gap = gaps.first.map { ($0.lowerBound, host.now + options.interval + Self.uploadAllowance) }
       }
-      guard let gap, gap.deadline <= host.now else { return succeed() }
+      guard let gap, isLeaving || gap.deadline <= host.now else { return succeed() }
       let steps = Deque(gaps.map(ArchiveLane.Step.entries))
       advance(Round(term: nil, start: host.now, committed: .max, steps: steps), member)
     }

@@ -32,8 +32,8 @@ struct GroupDirectory: Codable, Sendable {
     case enroll(GroupRecord.Replica, replacing: GroupRecord.ID?, revision: Int)
     /// The enrolled hosts stop waiting for the others.
     case found
-    /// A host has found its replica intact.
-    case scrubbed(NodeID, revision: Int)
+    /// A host is ready for the removal of voters. The first report must come from a leader.
+    case prepared(NodeID, revision: Int, isLeader: Bool)
     /// A leader has committed the wanted configuration.
     case settle([GroupRecord.Replica], revision: Int, index: LogIndex)
     /// A host has an unlisted replica, which it deletes once the group has settled again.
@@ -163,9 +163,9 @@ struct GroupDirectory: Codable, Sendable {
         GroupRecord.ID(UID(initialConfiguration: $0))
       }
       record.isSettled = record.replicas.count == record.hosts.count
-    case .scrubbed(let host, let revision):
-      guard revision == record.revision else { return }
-      record.scrubbed = record.hosts.filter { $0 == host || record.scrubbed?.contains($0) == true }
+    case .prepared(let host, let revision, let isLeader):
+      guard revision == record.revision, record.prepared != nil || isLeader else { return }
+      record.prepared = Set((record.prepared ?? []) + [host]).sorted()
     case .confirm: (record.revision, record.isSettled) = (record.revision + 1, false)
     case .settle(let replicas, let revision, let index):
       guard revision == record.revision, replicas == record.replicas else { return }

@@ -38,9 +38,9 @@ struct GroupRecord: Codable, Equatable, Sendable {
   /// Counts the changes of `hosts`, so that a late command has no effect.
   var revision = 0
   /// Whether the group's voters are exactly `replicas`, on exactly `hosts`.
-  var isSettled = false { didSet { scrubbed = nil } }
-  /// The hosts whose replicas have passed a scrub since the last change of `hosts` or `replicas`.
-  var scrubbed: [NodeID]?
+  var isSettled = false { didSet { prepared = nil } }
+  /// The hosts that are ready for the removal of voters, since `hosts` or `replicas` last changed.
+  var prepared: [NodeID]?
   /// The index of the configuration with which the group last settled.
   var settledIndex: LogIndex = 0
   var isDeleted = false

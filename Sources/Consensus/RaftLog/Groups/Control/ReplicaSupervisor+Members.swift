@@ -5,18 +5,18 @@ import Raft
 extension ReplicaSupervisor {
   private enum Step {
     case change(ClusterChange)
-    /// A member is catching up or scrubbing, or a change has yet to commit.
+    /// A member or the archive is catching up, or a change has yet to commit.
     case wait(for: NodeID?)
-    case resign, scrub
+    case resign, prepare
     case settle(LogIndex)
   }
 
   func reconcileMembers() async throws {
-    // The leader's report asks the other members to scrub too.
-    if let openNode, let record = runtime.view(of: group)?.record, record.hosts.contains(localID),
-      record.scrubbed?.contains(localID) == false
+    // The leader's report asks the other members for theirs.
+    if let openNode, !openNode.leadershipPublisher.current.isLeader,
+      let record = runtime.view(of: group)?.record, record.prepared?.contains(localID) == false
     {
-      try await scrub(openNode, for: record)
+      try await prepareRemoval(on: openNode, for: record)
     }
     guard let node, case let view = node.leadershipPublisher.current, view.isLeader,
       let (step, record) = try await nextStep(of: node, in: view.term)
@@ -39,7 +39,7 @@ extension ReplicaSupervisor {
         switch step {
         case .change(let change):
           try await node.preparedRuntime.changeCluster(change, in: view.term)
-        case .scrub: try await scrub(node, for: record)
+        case .prepare: try await prepareRemoval(on: node, for: record)
         case .resign: try await transferLeadership { record.hosts.contains($0.id) }
         case .wait: try await runtime.pause(for: runtime.electionTimeout / 15)
         case .settle(let index):
@@ -50,11 +50,17 @@ extension ReplicaSupervisor {
     }
   }
 
-  private func scrub(_ node: ClusterNode, for record: GroupRecord) async throws {
-    if let file = try await node.scrub().corruptFiles.first {
-      throw GroupError(.replicaFailed, file)
+  /// Reports that a replica that stays is intact, or that one that leaves has nothing to archive.
+  private func prepareRemoval(on node: ClusterNode, for record: GroupRecord) async throws {
+    if record.hosts.contains(localID) {
+      if let file = try await node.scrub().corruptFiles.first {
+        throw GroupError(.replicaFailed, file)
+      }
+    } else if node.configuration.archive != nil, try await !node.preparedRuntime.handOverArchive() {
+      throw GroupError(.unavailable, "the archive may need entries of this replica")
     }
-    try await runtime.change(group, .scrubbed(localID, revision: record.revision))
+    try await runtime.change(
+      group, .prepared(localID, revision: record.revision, isLeader: record.prepared == nil))
   }
 
   /// Returns whether the node runs, and the group's record still has this revision.
@@ -68,10 +74,13 @@ extension ReplicaSupervisor {
     guard let record = runtime.view(of: group)?.record, !record.isDeleted,
       let status = try await node.status(), status.role == .leader, status.term == term
     else { return nil }
-    return nextStep(from: status, to: record).map { ($0, record) }
+    let archive = record.leaving.isEmpty ? nil : try await node.storage()?.archive
+    return nextStep(from: status, archive, to: record).map { ($0, record) }
   }
 
-  private func nextStep(from status: Status, to record: GroupRecord) -> Step? {
+  private func nextStep(from status: Status, _ archive: ArchiveStatus?, to record: GroupRecord)
+    -> Step?
+  {
     guard status.configuration.index <= status.commit else { return .wait(for: nil) }
     let (members, isUp) = (status.configuration.configuration, runtime.network.isUp)
     let unwanted = status.members.filter { !record.hosts.contains($0.id) }
@@ -99,10 +108,16 @@ extension ReplicaSupervisor {
     let responsive = status.peers.filter(\.isResponsive).map(\.id).filter(isUp)
     let others = unwanted.map(\.id)
     if let host = others.first(where: { !responsive.contains($0) }) ?? others.first {
-      // The group may depend on this voter, unless a majority of those that stay is intact.
-      guard isUp(host) || record.hosts == [localID] else { return .change(.remove(host)) }
-      guard let scrubbed = record.scrubbed, scrubbed.contains(localID) else { return .scrub }
-      return scrubbed.count > record.hosts.count / 2 ? .change(.remove(host)) : .wait(for: nil)
+      // The voters that leave may have the only copies of the entries before this log.
+      if let archive, archive.restorePoints?.upperBound ?? 0 < status.compacted {
+        return .wait(for: nil)
+      }
+      guard let prepared = record.prepared, prepared.contains(localID) else { return .prepare }
+      let uploaders = archive?.gapCount ?? 0 > 0 ? others.filter(responsive.contains) : []
+      guard record.hosts.count(where: prepared.contains) > record.hosts.count / 2,
+        uploaders.allSatisfy(prepared.contains)
+      else { return .wait(for: nil) }
+      return .change(.remove(host))
     }
     return record.isSettled ? nil : .settle(status.configuration.index)
   }
