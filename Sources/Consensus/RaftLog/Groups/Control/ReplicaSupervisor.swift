@@ -120,7 +120,9 @@ final class ReplicaSupervisor: @unchecked Sendable {
         delay = try await maintain()
         backoff = .zero
       } catch {
-        let isRefused = (error as? ReplicatedLogError)?.code == .invalidRequest
+        let isRefused =
+          (error as? ReplicatedLogError)?.code == .invalidRequest
+          || (error as? GroupError)?.code == .replicaFailed
         let isNews = isRefused && exchange(&refusal, with: "\(error)") != "\(error)"
         runtime.logger(for: group).log(
           level: isNews ? .warning : .debug, "group maintenance postponed",
@@ -277,8 +279,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
     else {
       throw LogError(
         .corrupt,
-        "the log in \(runtime.disk.path(of: group)) is missing, and the group has no quorum without "
-          + "it; put it back, or delete the group and restore it")
+        "the log in \(runtime.disk.path(of: group)) is missing; put it back. Otherwise start all "
+          + "members, and if none of them serves the group, delete and restore it")
     }
     runtime.logger(for: group).warning("replica lost; copying it from the other members")
   }
