@@ -150,6 +150,7 @@ extension ClusterNode {
   ///
   /// - Returns: A report of the scrub. Corruption that could not be repaired does not cause an
   ///   error, so check `ScrubReport.corruptFiles`.
+  /// - Throws: `overloaded` if a file could not be checked, for example for lack of descriptors.
   @discardableResult
   public func scrub() async throws(ReplicatedLogError) -> ScrubReport {
     try await request("scrub") { (runtime) throws(ReplicatedLogError) in

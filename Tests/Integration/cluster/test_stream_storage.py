@@ -3,6 +3,7 @@
 import contextlib
 import random
 import re
+import resource
 import select
 
 import pytest
@@ -212,6 +213,19 @@ def test_node_joins_once_a_corrupt_record_is_deleted(cluster):
     node.call("XDEL", "s", 5)
     cluster.wait_until(lambda: new.status()["ready"] == "yes", "the node joins")
     check(new, "s", [n for n in range(1, last + 1) if n != 5])
+
+
+def test_scrub_without_descriptors_fails(cluster):
+    node = cluster.start("--scrub-every", "off", size=1)[1]
+    append(node, "s", 10, batch=1)
+    corrupt(node, "s", 5)
+    with Connection(node.client_port) as connection:
+        connection.send(encode(b"PING"))
+        connection.read_reply()
+        for limit, error in (3, b"-OVERLOADED"), (1024, b"-MISCONF"):
+            resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (limit, 1024))
+            connection.send(encode(b"RAFT", b"SCRUB"))
+            assert connection.read_reply().startswith(error)
 
 
 def test_removal_first_repairs_the_remaining_voter(cluster):

@@ -83,6 +83,8 @@ extension Node {
   /// Whether a scrub or repair is queued or in progress. Work that has already failed or timed out
   /// once does not count, so that a client's scrub request does not wait for retries.
   package var isScrubbingOrRepairing: Bool { repairer.isBusy }
+  /// After a scrub, a file that it could not check.
+  package var uncheckedFile: String? { repairer.uncheckedFile }
 
   /// Whether a scrub has found the entry to be corrupt and it has not been repaired yet.
   package func isKnownCorrupt(_ index: LogIndex) -> Bool { repairer.isCorrupt(index) }

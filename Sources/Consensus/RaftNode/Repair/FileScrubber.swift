@@ -34,6 +34,8 @@ struct FileScrubber: ~Copyable {
   private var queue: [Target] = []
   /// The targets to queue at `nextTime`.
   private var postponed: [Target] = []
+  /// The files whose last scrub has ended without a verdict.
+  private var unread: [(target: Target, file: String)] = []
   /// The time of the next periodic or postponed scrub, if any.
   private var nextTime: Duration?
   /// The interval between periodic scrubs, or `nil` to disable them.
@@ -55,6 +57,7 @@ struct FileScrubber: ~Copyable {
   }
 
   var deadline: Duration? { .earlier(nextTime, corrupt?.retryAt) }
+  var uncheckedFile: String? { unread.first?.file }
   var corruptSnapshot: UID? { corrupt?.info.uid }
 
   /// Whether a scrub, a rewrite or the first attempt to replace a snapshot is queued or in flight.
@@ -107,6 +110,7 @@ struct FileScrubber: ~Copyable {
 
   /// Starts to scrub `target`, unless it does not exist or is already being replaced.
   private mutating func start(_ target: Target, wasRewritten: Bool, _ node: inout NodeState) {
+    unread.removeAll { $0.target == target }
     let scrub: FileScrub
     switch target {
     case .metadata(let file): scrub = .metadata(node.engine.makeScrub(of: file))
@@ -154,6 +158,7 @@ struct FileScrubber: ~Copyable {
     switch (scrub, result) {
     case (_, .failure(let error)):
       node.report(.storageWarning(error))
+      unread += scrub.files.map { (target, $0) }
       postpone(target, at: node.now)
     case (.metadata(let metadata), .success(let faults)):
       reportChanges(in: metadata.file, faults, &node)

@@ -62,6 +62,11 @@ struct Repairer: ~Copyable {
     return segments.suspects.contains { !$0.wasAttempted }
   }
 
+  /// A file that is waiting for a verdict.
+  var uncheckedFile: String? {
+    files.uncheckedFile ?? segments.suspects.first { $0.missing == nil }?.file
+  }
+
   /// The newest snapshot, if it has failed a scrub.
   var corruptSnapshot: UID? { files.corruptSnapshot }
 

@@ -92,13 +92,15 @@ struct SegmentScrubber: ~Copyable {
   /// this method sets `wasAttempted`, so that a scrub requested by a client does not wait for the
   /// segment indefinitely.
   mutating func markNotReady(_ i: Int, at now: Duration) {
+    // Giving up without a verdict fails the request, so allow for a slow sync.
+    let patience = suspects[i].missing == nil ? .seconds(10) : suspects[i].timeout
     switch suspects[i].stage {
     case .waiting(let time?) where time <= now:
       suspects[i].wasAttempted = true
       suspects[i].stage = .waiting(until: nil)
-    case .backingOff: suspects[i].stage = .waiting(until: now + suspects[i].timeout)
+    case .backingOff: suspects[i].stage = .waiting(until: now + patience)
     case .waiting(nil) where !suspects[i].wasAttempted:
-      suspects[i].stage = .waiting(until: now + suspects[i].timeout)
+      suspects[i].stage = .waiting(until: now + patience)
     default: break
     }
   }

@@ -361,7 +361,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     if !member.damage.pendingFindings.isEmpty { resolveFindings(member) }
     if member.scrubs.hasWaiters, !member.node.isScrubbingOrRepairing {
       member.scrubs.finish(
-        segmentCount: member.node.storage.segments.count, unrepaired: member.damage.unrepaired)
+        segmentCount: member.node.storage.segments.count, unrepaired: member.damage.unrepaired,
+        unchecked: member.node.uncheckedFile)
     }
     if let index = leaderReadyIndex, member.node.applied >= index {
       leaderReadyIndex = nil

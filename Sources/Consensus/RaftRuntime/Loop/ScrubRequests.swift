@@ -25,8 +25,14 @@ struct ScrubRequests {
   }
 
   /// Completes all requests. Call this when all checks and repair attempts have finished.
-  mutating func finish(segmentCount: Int, unrepaired: [DamagedFile]) {
-    guard !waiters.isEmpty else { return }
+  mutating func finish(segmentCount: Int, unrepaired: [DamagedFile], unchecked: String?) {
+    if let unchecked, unrepaired.isEmpty {
+      return fail(
+        ReplicatedLogError(
+          .overloaded,
+          "the scrub could not read \(unchecked); check the disk and the open file limit, and retry"
+        ))
+    }
     let descriptions = unrepaired.map { "\($0.name): \($0.fault)" }.sorted()
     for (repairCount, reply) in waiters {
       reply.succeed(
@@ -36,8 +42,10 @@ struct ScrubRequests {
     waiters = []
   }
 
-  mutating func shutdown() {
-    for (_, reply) in waiters { reply.fail(.stopped) }
+  mutating func shutdown() { fail(.stopped) }
+
+  private mutating func fail(_ error: ReplicatedLogError) {
+    for (_, reply) in waiters { reply.fail(error) }
     waiters = []
   }
 }
