@@ -260,10 +260,17 @@ public final class POSIXDirectory: StorageDirectory {
       && isLocked("../\(POSIXLock.name)")
   }
 
-  /// Throws if a process locked this group before its host started.
-  package func requireNoOwnLock() throws(StorageError) {
+  /// Throws if anyone but the host at `hostPath` has locked this group.
+  package func requireNoLock(exceptOfHostAt hostPath: String) throws(StorageError) {
     try lockDirectory(for: POSIXLock())
-    if isLocked(POSIXLock.name) { throw StorageError(.lock, path: path, errno: .wouldBlock) }
+    var (parent, host) = (stat(), stat())
+    let isOwn =
+      unsafe fstatat(descriptor, "..", &parent, 0) == 0
+      && fstatat(AT_FDCWD, hostPath, &host, 0) == 0
+      && (parent.st_dev, parent.st_ino) == (host.st_dev, host.st_ino)
+    if isLocked(POSIXLock.name) || !isOwn && isLockedByHost {
+      throw StorageError(.lock, path: path, errno: .wouldBlock)
+    }
   }
 
   /// Returns whether the file system can lock directories.

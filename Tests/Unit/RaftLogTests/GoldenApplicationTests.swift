@@ -114,6 +114,21 @@ import Testing
     }
   }
 
+  @Test func groupIsImportedOnlyOnceItsHostHasStopped() async throws {
+    let (old, new) = try await (host(at: copy("host")), host(at: "\(scratch.path)/new"))
+    try await new.withRunning {
+      let path = try await old.withRunning {
+        let path = try await old.group("old")!.configuration.directory
+        await #expect(throws: GroupError.self) {
+          try await new.importGroup("old", from: path, members: [1])
+        }
+        return path
+      }
+      try await new.importGroup("old", from: path, members: [1])
+      #expect(try await new.group("old")?.perform(1000) == 1011)
+    }
+  }
+
   @Test(.enabled(if: outputPath != nil)) func writeGoldenHost() async throws {
     let path = "\(scratch.path)/host"
     let first = try await host(at: path, snapshotEntries: 1)

@@ -32,7 +32,7 @@ final class SystemPlatform: HostPlatform {
 
   func directory(at path: String, create: Bool) throws -> (any StorageDirectory)? {
     do {
-      try POSIXDirectory(path: path, create: create).requireNoOwnLock()
+      try POSIXDirectory(path: path, create: create).requireNoLock(exceptOfHostAt: root.path)
       return GroupFiles(path: path)
     } catch {
       guard error.isNotFound, !create else { throw error }
