@@ -369,11 +369,11 @@ package final class NodeHandle: Sendable {
   }
 
   /// See `Archiver.handOver`.
-  package func handOverArchive() async throws(ReplicatedLogError) -> Bool {
+  package func handOverArchive(seeing index: LogIndex) async throws(ReplicatedLogError) -> Bool {
     // A node fills only the gaps whose end it has applied.
     _ = try await appliedState(.linearizable)
     return try await administer { loop, reply in
-      reply.succeed(loop.stage.member.flatMap { $0.archiver?.handOver($0) } ?? true)
+      reply.succeed(loop.stage.member.flatMap { $0.archiver?.handOver($0, seeing: index) } ?? true)
     }
   }
 

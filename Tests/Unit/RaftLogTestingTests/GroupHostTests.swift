@@ -8,6 +8,7 @@ import RaftLogTesting
 import RaftNode
 import SimulatedIO
 import SimulatedStorage
+import Synchronization
 import Testing
 
 /// The hazards of hosted groups that `raftlog-sim groups` does not reach, or reaches rarely.
@@ -160,6 +161,35 @@ import Testing
       }
       #expect(try points().count == 1 && points()[0].contains(last))
       #expect(hosts[1].status()?.replicas.count == 0)
+    }
+  }
+
+  @Test func moveWaitsForARunningHostThatHasLostItsArchive() async throws {
+    let stores = [SimulatedArchiveStore(), SimulatedArchiveStore()]
+    let isMounted = Atomic(true)
+    stores[1].capacity = 0
+    let hosts = try Hosts(hosts: 3) {
+      GroupHost($0) {
+        var node = $0
+        let isShared = isMounted.load(ordering: .relaxed) || node.id != 1
+        node.archive = ArchiveOptions(store: stores[isShared ? 0 : 1])
+        return ReplicatedLog(configuration: node)
+      }
+    }
+    try await hosts.run(timeout: .seconds(1000)) {
+      for round in 0..<4 {
+        try await hosts.sleep(for: .seconds(30))
+        isMounted.store(round < 3, ordering: .relaxed)
+        try hosts.restart(1)
+        let log = try await hosts[1].create("a", members: [1])
+        for _ in 0..<5 { try await log.trim(before: log.append([2])) }
+        _ = try await log.takeSnapshot()
+      }
+      async let move: Void = hosts[2].setMembers(of: "a", to: [2, 3])
+      try await hosts.sleep(for: .seconds(60))
+      #expect(try await hosts[2].placement(of: "a").leaving == [1])
+      hosts.kill(1)
+      try await move
     }
   }
 

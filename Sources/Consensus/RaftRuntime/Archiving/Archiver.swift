@@ -118,10 +118,11 @@ final class Archiver: @unchecked Sendable {
   }
 
   /// Fills the gap that a leader leaves if it has started from a snapshot. A follower that is to be
-  /// removed calls this until it returns `true`.
-  func handOver(_ member: OpenMember) -> Bool {
+  /// removed calls this until it returns `true`. Its store must have the leader's restore point `index`.
+  func handOver(_ member: OpenMember, seeing index: LogIndex) -> Bool {
     if let time = gaplessTime.take(), host.now < time + Self.retryDelayMax { return true }
     if !isBusy, host.now >= retryTime, member.node.roleKind != .leader {
+      expected = (index, .zero)
       survey(member, isLeaving: true)
     }
     return false
@@ -215,11 +216,11 @@ final class Archiver: @unchecked Sendable {
       return log.epochs.epochs.isEmpty || lane.report.isForked ? [] : lane.fillableGaps
     } then: { [self] (gaps: [Range<LogIndex>], member) in
       // A node that lags by many terms cannot relate its log to the archive. The leader can.
-      report = nil
-      if isLeaving, gaps.isEmpty { gaplessTime = host.now }
+      let isForked = report.take()?.isForked == true
       if let due, status.restorePoints?.upperBound ?? 0 < due {
         return fail(ArchiveLane.Failure.notUploaded(due), member)
       }
+      if isLeaving, gaps.isEmpty, !isForked { gaplessTime = host.now }
       if due != nil || expected == nil {
         let allowance = listingInterval + options.interval + Self.uploadAllowance
         expected = (member.applyScheduler.target, host.now + allowance)

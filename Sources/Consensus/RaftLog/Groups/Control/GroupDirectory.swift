@@ -32,8 +32,9 @@ struct GroupDirectory: Codable, Sendable {
     case enroll(GroupRecord.Replica, replacing: GroupRecord.ID?, revision: Int)
     /// The enrolled hosts stop waiting for the others.
     case found
-    /// A host is ready for the removal of voters. The first report must come from a leader.
-    case prepared(NodeID, revision: Int, isLeader: Bool)
+    /// A leader asks the hosts to prepare for the removal of voters, and they answer.
+    case prepare(revision: Int, archived: LogIndex)
+    case prepared(NodeID, revision: Int)
     /// A leader has committed the wanted configuration.
     case settle([GroupRecord.Replica], revision: Int, index: LogIndex)
     /// A host has an unlisted replica, which it deletes once the group has settled again.
@@ -163,9 +164,11 @@ struct GroupDirectory: Codable, Sendable {
         GroupRecord.ID(UID(initialConfiguration: $0))
       }
       record.isSettled = record.replicas.count == record.hosts.count
-    case .prepared(let host, let revision, let isLeader):
-      guard revision == record.revision, record.prepared != nil || isLeader else { return }
-      record.prepared = Set((record.prepared ?? []) + [host]).sorted()
+    case .prepare(let revision, let archived):
+      guard revision == record.revision else { return }
+      (record.prepared, record.archivedIndex) = ([], archived)
+    case .prepared(let host, let revision):
+      if revision == record.revision, record.awaits(host) { record.prepared?.append(host) }
     case .confirm: (record.revision, record.isSettled) = (record.revision + 1, false)
     case .settle(let replicas, let revision, let index):
       guard revision == record.revision, replicas == record.replicas else { return }

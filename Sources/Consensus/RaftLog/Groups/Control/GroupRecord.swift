@@ -38,9 +38,11 @@ struct GroupRecord: Codable, Equatable, Sendable {
   /// Counts the changes of `hosts`, so that a late command has no effect.
   var revision = 0
   /// Whether the group's voters are exactly `replicas`, on exactly `hosts`.
-  var isSettled = false { didSet { prepared = nil } }
+  var isSettled = false { didSet { (prepared, archivedIndex) = (nil, nil) } }
   /// The hosts that are ready for the removal of voters, since `hosts` or `replicas` last changed.
   var prepared: [NodeID]?
+  /// The last restore point when the leader asked for that, or 0 without an archive.
+  var archivedIndex: LogIndex?
   /// The index of the configuration with which the group last settled.
   var settledIndex: LogIndex = 0
   var isDeleted = false
@@ -60,6 +62,12 @@ struct GroupRecord: Codable, Equatable, Sendable {
   }
 
   func incarnation(on host: NodeID) -> ID? { replicas.first { $0.host == host }?.incarnation }
+
+  /// Whether the leader waits for this host to be prepared. Of those that stay, a majority is enough.
+  func awaits(_ host: NodeID) -> Bool {
+    guard let prepared, !prepared.contains(host) else { return false }
+    return !hosts.contains(host) || hosts.count(where: prepared.contains) <= hosts.count / 2
+  }
 
   /// Whether a host has a replica, or should have one.
   func involves(_ host: NodeID) -> Bool { hosts.contains(host) || incarnation(on: host) != nil }

@@ -7,14 +7,14 @@ extension ReplicaSupervisor {
     case change(ClusterChange)
     /// A member or the archive is catching up, or a change has yet to commit.
     case wait(for: NodeID?)
+    case requestPreparation(archived: LogIndex)
     case resign, prepare
     case settle(LogIndex)
   }
 
   func reconcileMembers() async throws {
-    // The leader's report asks the other members for theirs.
     if let openNode, !openNode.leadershipPublisher.current.isLeader,
-      let record = runtime.view(of: group)?.record, record.prepared?.contains(localID) == false
+      let record = runtime.view(of: group)?.record, record.awaits(localID)
     {
       try await prepareRemoval(on: openNode, for: record)
     }
@@ -39,6 +39,8 @@ extension ReplicaSupervisor {
         switch step {
         case .change(let change):
           try await node.preparedRuntime.changeCluster(change, in: view.term)
+        case .requestPreparation(let index):
+          try await runtime.change(group, .prepare(revision: record.revision, archived: index))
         case .prepare: try await prepareRemoval(on: node, for: record)
         case .resign: try await transferLeadership { record.hosts.contains($0.id) }
         case .wait: try await runtime.pause(for: runtime.electionTimeout / 15)
@@ -53,14 +55,29 @@ extension ReplicaSupervisor {
   /// Reports that a replica that stays is intact, or that one that leaves has nothing to archive.
   private func prepareRemoval(on node: ClusterNode, for record: GroupRecord) async throws {
     if record.hosts.contains(localID) {
-      if let file = try await node.scrub().corruptFiles.first {
-        throw GroupError(.replicaFailed, file)
-      }
-    } else if node.configuration.archive != nil, try await !node.preparedRuntime.handOverArchive() {
+      guard let report = try await scrub(node, for: record.revision) else { return }
+      if let file = report.corruptFiles.first { throw GroupError(.replicaFailed, file) }
+    } else if node.configuration.archive != nil,
+      try await !node.preparedRuntime.handOverArchive(seeing: record.archivedIndex ?? 0)
+    {
       throw GroupError(.unavailable, "the archive may need entries of this replica")
     }
-    try await runtime.change(
-      group, .prepared(localID, revision: record.revision, isLeader: record.prepared == nil))
+    try await runtime.change(group, .prepared(localID, revision: record.revision))
+  }
+
+  /// A read can hang, so this returns nil as soon as the result is no longer needed.
+  private func scrub(_ node: ClusterNode, for revision: Int) async throws -> ScrubReport? {
+    try await withThrowingTaskGroup(of: ScrubReport?.self) { [self] tasks in
+      tasks.addTask { try await node.scrub() }
+      tasks.addTask { [self] in
+        try await runtime.wait(isLimited: false) {
+          isWanted(revision) && runtime.view(of: group)?.record?.awaits(localID) == true ? "" : nil
+        }
+        return nil
+      }
+      defer { tasks.cancelAll() }
+      return try await tasks.next()!
+    }
   }
 
   /// Returns whether the node runs, and the group's record still has this revision.
@@ -103,21 +120,23 @@ extension ReplicaSupervisor {
       return .change(.add(GroupSessions.address(of: host), as: .joining, replacing: nil))
     }
     guard missing.isEmpty else { return ready.isEmpty ? nil : .wait(for: ready[0]) }
-    // Only a leader that stays removes voters, because it first verifies its own copy.
+    // Only a leader that stays removes voters, because it knows which entries the archive needs.
     guard record.hosts.contains(localID) else { return .resign }
     let responsive = status.peers.filter(\.isResponsive).map(\.id).filter(isUp)
     let others = unwanted.map(\.id)
     if let host = others.first(where: { !responsive.contains($0) }) ?? others.first {
       // The voters that leave may have the only copies of the entries before this log.
-      if let archive, archive.restorePoints?.upperBound ?? 0 < status.compacted {
-        return .wait(for: nil)
+      let archived = archive?.restorePoints?.upperBound ?? 0
+      guard archive == nil || archived >= status.compacted else { return .wait(for: nil) }
+      guard record.prepared != nil else { return .requestPreparation(archived: archived) }
+      guard !record.awaits(localID) else { return .prepare }
+      // An archive that starts with this log may be another store than theirs.
+      let mayLackEntries = archive.map {
+        $0.gapCount > 0 || $0.restorePoints?.lowerBound ?? 0 >= max(status.compacted, 1)
       }
-      guard let prepared = record.prepared, prepared.contains(localID) else { return .prepare }
-      let uploaders = archive?.gapCount ?? 0 > 0 ? others.filter(responsive.contains) : []
-      guard record.hosts.count(where: prepared.contains) > record.hosts.count / 2,
-        uploaders.allSatisfy(prepared.contains)
-      else { return .wait(for: nil) }
-      return .change(.remove(host))
+      let uploaders = mayLackEntries == true ? others.filter(responsive.contains) : []
+      let isReady = !(record.hosts + uploaders).contains(where: record.awaits)
+      return isReady ? .change(.remove(host)) : .wait(for: nil)
     }
     return record.isSettled ? nil : .settle(status.configuration.index)
   }
