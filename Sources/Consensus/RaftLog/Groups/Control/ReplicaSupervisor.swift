@@ -187,7 +187,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
     }
     if group != .directory, let delay = try await enroll(record) { return delay }
     try await reconcileMembers()
-    return nil
+    // A leader that steps down gets no signal, but may still owe its report.
+    return record.awaits(localID) ? runtime.electionTimeout : nil
   }
 
   /// Transfers leadership, if an eligible voter keeps up. Writes wait for a transfer, so it must not fail often.
