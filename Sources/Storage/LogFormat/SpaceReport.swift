@@ -60,6 +60,8 @@ public struct SpaceReport: Hashable, Sendable {
   package var copies = 1
   /// The last entry whose effect on the state the report includes.
   package var applied: LogIndex = 0
+  /// Whether the state machine has yet to report its live data. It is sent as an `applied` of 0.
+  package var isProvisional = false
 
   /// The part of the space for elections that a reset may use.
   private static let resetBytes = 256 << 10

@@ -858,3 +858,19 @@ def test_crashes_during_cleaning_do_not_use_up_the_margin(network):
         network.wait_until_ready()
     wait_for_space(node)
     assert node.call("XLEN", "old") == 1500
+
+
+def test_restarted_follower_knows_its_live_data_without_a_new_entry(cluster):
+    cluster.start("--log-max", 32 * MIB)
+    leader = cluster.leader()
+    for _ in range(50):
+        records = [("XADD", key, "*", "f", os.urandom(100_000)) for key in "aab"]
+        call_each(leader, records)
+    leader.call("DEL", "b")
+    node = cluster.follower()
+    assert node.call("XLEN", "b") == 0
+    node.call("RAFT", "SNAPSHOT")
+    node.stop()
+    node.start()
+    cluster.wait_until_ready()
+    cluster.wait_until(lambda: live_bytes(node) < 13 * MIB, "an estimate without the garbage")

@@ -330,7 +330,9 @@ struct ServerState: ~Copyable {
   /// The node reports its space again before the applied entries can have changed it by much.
   var currentSpace: SpaceReport {
     var report = space
-    report.applied = min(log.applied, log.last.index)
+    if !exchange(&report.isProvisional, with: false) {
+      report.applied = min(log.applied, log.last.index)
+    }
     return report
   }
 

@@ -65,6 +65,9 @@ extension Node {
   package var isLowOnSpace: Bool {
     budget.isShort || budget.needsSnapshot || sender.needsFreshSnapshot || !allFilesFit
   }
+  /// Whether the driver owes a `NodeEvent.applied` for a restored state, even without new entries.
+  /// Until then, all retained entries count as live data.
+  package var needsStateReport: Bool { !retention.isReported && retention.firstIndex != nil }
   /// See `RaftCore.needsCleaning`.
   package var needsCleaning: Bool { core.needsCleaning }
   /// The estimated size of the log and the published snapshots.
@@ -249,6 +252,7 @@ extension Node {
 
   private mutating func reportSpace() {
     var report = budget.report.isLimited ? budget.report : SpaceReport()
+    report.isProvisional = report.isLimited && needsStateReport
     if diskFull != nil || cannotWrite { report.freeBytes = min(report.freeBytes, 0) }
     if cannotWrite {
       (report.isFull, report.promisedBytes, report.unusedBytes) = (true, 0, -SpaceBudget.unlimited)

@@ -77,10 +77,14 @@ final class ApplyScheduler: @unchecked Sendable {
   func expedite(through index: LogIndex) { awaitedIndex = max(awaitedIndex, index) }
 
   /// Starts applying the next batch, or sets a timer if the batch is not due yet. Does nothing
-  /// unless the scheduler is idle and there are entries to apply.
+  /// unless the scheduler is idle.
   func applyPendingEntries(of member: OpenMember) {
     let applied = member.node.applied
-    guard state == .idle, applied < target else { return }
+    guard state == .idle else { return }
+    guard applied < target else {
+      if member.node.needsStateReport { reportState(at: applied) }
+      return
+    }
     guard max(awaitedIndex, batchTarget) > applied || host.now >= nextBatchTime else {
       return scheduleBatch()
     }
@@ -101,6 +105,14 @@ final class ApplyScheduler: @unchecked Sendable {
         return try applier.apply(batches) { host.now >= end }
       }
       reporter.recordApply(host.now - start)
+      host.execute { [self] in batchCompleted(result) }
+    }
+  }
+
+  private func reportState(at index: LogIndex) {
+    state = .applying
+    host.execute(on: .stateMachine) { [self] in
+      let result = Result { try applier.mutate { $0.summary(at: index) } }
       host.execute { [self] in batchCompleted(result) }
     }
   }
