@@ -37,6 +37,7 @@ extension GroupRun {
   func moveDuringOutage(
     _ name: String, from id: NodeID, to members: Set<NodeID>, _ random: inout SplitMix64
   ) async throws {
+    if !losesReplicas, random.oneIn(2) { try await hosts[id].setMembers(of: name, to: [id]) }
     guard let node = try await hosts[id].group(name) else { return }
     for round in 0..<6 where hasLoad {
       if round == 3 {
@@ -49,6 +50,7 @@ extension GroupRun {
     start("move of \(name)") { [self] _ in try await hosts[id].setMembers(of: name, to: members) }
     try await hosts.sleep(for: .milliseconds(random.next(below: 5000)))
     hosts.kill(id)
+    restartTimes[id] = hosts.now + .seconds(random.next(below: 20))
   }
 
   /// Replaces a group by its last restore point, as the guide describes.
@@ -83,7 +85,7 @@ extension GroupRun {
     for placement in placements {
       let group = self[placement.group]
       guard let checker = group.archive?.checker else { continue }
-      let mayHaveGap = group.hasLostReplica || !faultyHosts.isEmpty
+      let mayHaveGap = group.hasLostReplica || hasFilledDisk
       try require(
         "the archive of \(placement.group), with \(checker.restorePoints)", within: .seconds(60)
       ) { checker.isCurrent && (mayHaveGap || checker.restorePoints.count == 1) }

@@ -44,11 +44,11 @@ where Machine.Command == [Int], Machine.Output == Int {
   let balancesLeaders: Bool
   private let plan: RuntimePlan
   /// If so, each group has three members, of which it loses one at most.
-  private let losesReplicas: Bool
+  let losesReplicas: Bool
   private let makeWorkload: (Programs, UInt64) -> Workload
   private var destroyed: [(host: NodeID, path: String)] = []
   private var unfinished: [String] = []
-  private(set) var hasLoad = true
+  private(set) var hasLoad = true, hasFilledDisk = false
   private var hasLostDirectory = false
   private let names = ["a", "A", "b"]
 
@@ -273,6 +273,7 @@ where Machine.Command == [Int], Machine.Output == Int {
     case .stallLane:
       platform.stalls[replica?.name ?? "", default: [:]][random.pick(HostLane.essential)] = end
     case .fillDisk:
+      hasFilledDisk = true
       faultyHosts.insert(id)
       platform.capacity = platform.disks.values.reduce(random.pick([0, 100_000])) {
         $0 + $1.usedBytes

@@ -42,6 +42,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   private var refusal: String?
   private var restart = (time: Duration.zero, delay: Duration.seconds(1))
   private var foundingDeadline: Duration?
+  /// Whether the log is empty, so that its node must wait for the record.
+  private var needsOrigin = false
   private var hasReportedStart = false
   private var isDeleting = false
   /// When each host that has failed to take over may be asked again.
@@ -224,7 +226,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
     state.withLock { $0.uncheckedIndex = record == nil ? known?.settledIndex ?? 0 : nil }
     if stored == nil { stored = try await lane.perform { [self] in try inspect(record) } }
     guard let (directory, contents) = stored,
-      contents == .log || record?.origin != nil || group == .directory
+      contents == .log && !needsOrigin || record?.origin != nil || group == .directory
     else { return }
     stored = nil
     let opened = Promise<Void, Never>()
@@ -242,6 +244,11 @@ final class ReplicaSupervisor: @unchecked Sendable {
     state.withLock { $0.running = (node, replica, directory) }
     try node.start()
     _ = await opened.resultUnlessCancelled()
+    // The first leader of a group takes its version from the record.
+    guard case .unknown? = origin, (try? await node.status())?.last.index == 0 else { return }
+    needsOrigin = true
+    await stopNode()
+    signal()
   }
 
   /// Opens the data directory. If it is missing, and the record allows it, creates it.
