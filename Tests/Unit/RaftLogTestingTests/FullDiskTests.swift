@@ -1,10 +1,12 @@
 import LogBuffers
 import LogFormat
 import LogIO
+import LogRecovery
 import LogStorage
 import Raft
 import RaftLog
 import RaftLogTesting
+import RaftNode
 import SimulatedIO
 import Synchronization
 import Testing
@@ -88,6 +90,52 @@ private struct Deleter: StateMachine, Codable {
       first += 8
       cluster.advance(by: .seconds(3))
       for node in cluster.nodes { #expect(try await !cluster.isDiskFull(node)) }
+    }
+  }
+
+  @Test func largeFallbackSnapshotYieldsAfterARestart() async throws {
+    let cluster = try Blobs.cluster(nodes: 1)
+    for command in [{ Blobs.set($0) }, Blobs.delete] {
+      for key in 0..<50 { try cluster.perform(command(key)) }
+      _ = try await cluster.run { try await cluster[1].takeSnapshot() }
+    }
+    cluster.advance(by: .seconds(2))
+    try #require(try cluster.snapshotFileCount(of: 1) == 2)
+    cluster[diskOf: 1].capacity = cluster[diskOf: 1].usedBytes + 100_000
+    try restartAll(cluster)
+    #expect(try fill(cluster) > 16)
+    #expect(cluster[diskOf: 1].diskFullErrors == 0)
+  }
+
+  /// The snapshot fits only in place of the follower's headroom, with `slack` bytes to spare.
+  @Test(arguments: [0, 10_000, 30_000, 60_000])
+  func snapshotThatBarelyFitsIsInstalledDespiteAnyCrash(slack: Int) async throws {
+    let cluster = try Blobs.cluster { $0.engine.reserveBytes = 64 << 10 }
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    cluster[diskOf: follower].capacity = Self.capacity
+    try cluster.perform(Blobs.delete(0))
+    cluster.advance(by: .seconds(2))
+    cluster.isolate(follower)
+    for key in 0..<50 {
+      try cluster.perform(Blobs.set(key), on: leader)
+      if key > 46 { _ = try await cluster.run { try await cluster[leader].takeSnapshot() } }
+    }
+    let disk = cluster[diskOf: follower]
+    let snapshot = try cluster[diskOf: leader].list().map(\.size).max()!
+    let headroom = try #require(try disk.list().first { $0.name == "headroom" })
+    disk.capacity = disk.usedBytes - headroom.size + snapshot + slack
+    var states: [DiskState] = []
+    disk.willMutate = { states.append($0) }
+    cluster.heal()
+    cluster.advance(by: .seconds(20))
+    #expect(try cluster.read(on: follower) { $0.values.count } == 50)
+    let group = try #require(try DirectoryEvidence.collect(disk).manifest?.state.group)
+    for state in states.flatMap({ [$0, $0.synced] }) {
+      let crashed = SimulatedDisk(state)
+      crashed.capacity = disk.capacity
+      _ = try NodeOpener.open(
+        follower, crashed, group: group, options: cluster[follower].configuration.options, seed: 1,
+        reporter: StorageReporter(nil))
     }
   }
 

@@ -37,7 +37,9 @@ extension Leader {
         && (isResponsive(peers[i], server)
           || isSilenceExcused(peers[i], server))
       let isLimited = space.report.isLimited || peers[i].space.report.isLimited
-      return isCurrent || !isLimited ? admission(by: peers[i].space) : nil
+      let result = isCurrent || !isLimited ? admission(by: peers[i].space) : nil
+      // A wait has no timeout, and a member that needs a snapshot may have no room for it.
+      return result == .wait && peers[i].next <= server.log.compacted ? nil : result
     }
     func isAgreed(_ level: Admission) -> Bool {
       quorum.voteResult { admission(of: $0).map { $0 >= level } } == .won

@@ -264,6 +264,7 @@ extension Node {
     guard case .packet(let packet) = attachment else {
       preconditionFailure("the current event does not carry the chunk to store")
     }
+    if chunk.offset == 0, case .snapshot(let info) = chunk.file { makeSpace(forIncoming: info) }
     receiver.write(packet.chunk, at: chunk.offset, of: chunk.file.uid, on: &state.snapshotLane)
   }
 

@@ -62,7 +62,7 @@ package struct OpenedNode: ~Copyable {
   package var engine: LogEngine
   let baseConfiguration: ConfigurationEntry
   let configurations: [ConfigurationEntry]
-  let olderSnapshots: [SnapshotName]
+  let olderSnapshots: [SnapshotName: Int]
   /// The corrupt snapshots that recovery skipped and quarantined.
   package let corruptSnapshots: [CorruptSnapshot]
   /// The conditions that recovery found in the directory.
@@ -204,10 +204,16 @@ package enum NodeOpener {
       index: min(committed.index, compacted), configuration: committed.configuration)
     let isInLog = committed.index > compacted && committed.index <= engine.lastIndex
     let configurations = (isInLog ? [committed] : []) + (recovery?.configurations ?? [])
+    var older: [SnapshotName: Int] = [:]
+    for file in try LogError.wrapping({ try directory.list() }) {
+      guard let name = SnapshotName(file.name), recovery?.snapshots.older.contains(name) == true
+      else { continue }
+      older[name] = file.size
+    }
     return OpenedNode(
       id: id, incarnation: plan.opened.manifest.incarnation, options: options, snapshot: snapshot,
       engine: engine, baseConfiguration: base, configurations: configurations,
-      olderSnapshots: recovery?.snapshots.older ?? [],
+      olderSnapshots: older,
       corruptSnapshots: recovery?.snapshots.corrupt ?? [], findings: plan.findings,
       unreadable: recovery?.unreadable ?? RangeSet(),
       unknownConfigurations: recovery?.unknownConfigurations ?? RangeSet())
@@ -338,7 +344,8 @@ package enum NodeOpener {
       engine.terms.term(at: position.index) != position.term
     else { return }
     let ticket = try engine.reset(after: position.index, term: position.term)
-    var driver = SynchronousDriver(directory: directory, onFailure: .abort)
+    // The snapshot may have filled the disk, in which case the engine has to make room.
+    var driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)
     try driver.run(&engine, untilDurable: ticket)
   }
 

@@ -15,9 +15,8 @@ import Raft
 struct SnapshotStore {
   /// The newest published snapshot.
   private(set) var newest: SnapshotInfo?
-  private var older: [SnapshotName]
-  /// The size of the snapshot that `newest` has replaced since the node started.
-  private var previousBytes: Int?
+  /// The other published snapshots, with their sizes.
+  private var older: [SnapshotName: Int]
   /// The snapshots that followers are receiving, which are not removed.
   var held: [SnapshotName] = []
   /// The UID of a snapshot that failed a scrub while it was the newest. When it is replaced, it is
@@ -30,13 +29,13 @@ struct SnapshotStore {
   /// the snapshot has been published or discarded.
   private var inProgress: SnapshotInfo?
 
-  init(newest: SnapshotInfo?, older: [SnapshotName]) {
+  init(newest: SnapshotInfo?, older: [SnapshotName: Int]) {
     self.newest = newest
     self.older = older
   }
 
-  /// The estimated size of the published snapshots other than the newest.
-  var olderBytes: Int { older.count * (previousBytes ?? newest?.bytes ?? 0) }
+  /// The size of the published snapshots other than the newest.
+  var olderBytes: Int { older.values.reduce(0, +) }
 
   // MARK: Taking a snapshot
 
@@ -78,7 +77,7 @@ struct SnapshotStore {
   /// a more recent snapshot has already been published.
   mutating func didPublish(_ staged: StagedSnapshot, on lane: inout SnapshotLane) {
     if let newest, newest.name > staged.info.name {
-      older.append(staged.info.name)
+      older[staged.info.name] = staged.info.bytes
     } else {
       replaceNewest(by: staged.info, on: &lane)
     }
@@ -90,8 +89,7 @@ struct SnapshotStore {
       if newest.uid == corrupt {
         quarantine(newest.name, suffix: "\(newest.uid)", on: &lane)
       } else {
-        older.append(newest.name)
-        previousBytes = newest.bytes
+        older[newest.name] = newest.bytes
       }
     }
     newest = info
@@ -104,8 +102,7 @@ struct SnapshotStore {
   mutating func markCorrupt(_ info: SnapshotInfo, on lane: inout SnapshotLane) {
     if newest?.uid == info.uid {
       corrupt = info.uid
-    } else if newest?.name != info.name, older.contains(info.name) {
-      older.removeAll { $0 == info.name }
+    } else if newest?.name != info.name, older.removeValue(forKey: info.name) != nil {
       quarantine(info.name, suffix: "\(info.uid)", on: &lane)
     }
   }
@@ -114,7 +111,7 @@ struct SnapshotStore {
   mutating func discardFallback(
     _ name: SnapshotName, isMissing: Bool, boot: Boot, on lane: inout SnapshotLane
   ) {
-    older.removeAll { $0 == name }
+    older[name] = nil
     if !isMissing { quarantine(name, suffix: "boot-\(boot.counter)", on: &lane) }
   }
 
@@ -134,15 +131,15 @@ struct SnapshotStore {
   /// Returns the snapshot to use if `newest` becomes corrupt: the most recent of the older
   /// snapshots, provided that there is no gap between its last index and `logStart`.
   func fallback(logStart: LogIndex) -> SnapshotName? {
-    older.filter { $0 != newest?.name && $0.index + 1 >= logStart }.max()
+    older.keys.filter { $0 != newest?.name && $0.index + 1 >= logStart }.max()
   }
 
   /// Removes all snapshots except the newest one, the fallback and those that are held.
   mutating func removeObsolete(logStart: LogIndex, on lane: inout SnapshotLane) {
     let fallback = fallback(logStart: logStart)
-    let others = Set(older).filter { $0 != newest?.name }.sorted()
-    older = others.filter { $0 == fallback || held.contains($0) }
-    let names = others.filter { !older.contains($0) }
+    let others = older.filter { $0.key != newest?.name }
+    older = others.filter { $0.key == fallback || held.contains($0.key) }
+    let names = others.keys.filter { older[$0] == nil }.sorted()
     guard !names.isEmpty else { return }
     lane.append(names.map { .remove($0.description) }, for: .cleanup)
   }

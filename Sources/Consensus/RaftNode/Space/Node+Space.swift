@@ -20,6 +20,9 @@ struct SpaceState {
   fileprivate var report = SpaceReport()
   /// The requested size of the headroom file, which is 0 while it is released.
   var headroomBytes = 0
+  /// The snapshot that a leader has last tried to send, until the node has applied its entries. The
+  /// files that can yield to it must not return between two attempts.
+  fileprivate var incomingSnapshot: (index: LogIndex, bytes: Int) = (0, 0)
   /// Whether the writes that are being retried failed on the disk, or at a limit that will not move.
   var hasWriteFailed = false
   /// See `SpaceBudget.overdraftBytesMax`. It falls as the log shrinks.
@@ -45,7 +48,8 @@ struct SpaceState {
   func fits(logBytes: Int = 0, snapshotBytes: Int = 0) -> Bool {
     let held = heldBytes(of: logBytes)
     return held + snapshotBytes == 0
-      || budget.fits(logBytes: held + headroomBytes, snapshotBytes: snapshotBytes)
+      || budget.fits(
+        logBytes: held + headroomBytes, snapshotBytes: snapshotBytes + incomingSnapshot.bytes)
   }
 
   /// Returns the part of the last `logBytes` of the log that the node does not need itself.
@@ -60,7 +64,7 @@ extension Node {
   package var isDiskFull: Bool {
     budget.report.isFull || cannotWrite || core.isFullUntilCleanerResumes
   }
-  private var cannotWrite: Bool { space.hasWriteFailed || engine.isManifestStalled }
+  package var cannotWrite: Bool { space.hasWriteFailed || engine.isManifestStalled }
   /// Whether the node is short of space, so that snapshots and uploads must not be delayed.
   package var isLowOnSpace: Bool {
     budget.isShort || budget.needsSnapshot || sender.needsFreshSnapshot || !allFilesFit
@@ -241,6 +245,7 @@ extension Node {
 
   /// Computes the budget, reports it to the core, and frees space if necessary.
   mutating func checkSpace() {
+    if applied >= space.incomingSnapshot.index { space.incomingSnapshot = (0, 0) }
     let usage = measureSpace()
     (space.bytesUntilCheck, space.deadline) = (diskFull == nil ? budget.checkIntervalBytes : 0, nil)
     guard core.roleKind != .halted else { return }
@@ -284,8 +289,9 @@ extension Node {
     let oversized = segmentToShrink
     if oversized != nil || engine.isManifestStalled {
       space.headroomBytes = 0
-    } else if !budget.fits(logBytes: headroom) {
-      if hasGrown || snapshots.isTaking || repairer.lastCorruptIndex > 0 { space.headroomBytes = 0 }
+    } else if !budget.fits(logBytes: headroom, snapshotBytes: space.incomingSnapshot.bytes) {
+      let writesSnapshot = snapshots.isTaking || space.incomingSnapshot.bytes > 0
+      if hasGrown || writesSnapshot || repairer.lastCorruptIndex > 0 { space.headroomBytes = 0 }
     } else if diskFull == nil, !snapshots.isTaking, usage.capacity != nil,
       budget.report.freeBytes >= budget.report.promisedBytes
     {
@@ -371,6 +377,11 @@ extension Node {
     {
       state.engine.releaseUnusedSpace()
     }
+  }
+
+  /// Makes the headroom and the files that the node can do without yield to a leader's snapshot.
+  mutating func makeSpace(forIncoming snapshot: SnapshotInfo) {
+    (space.incomingSnapshot, space.bytesUntilCheck) = ((snapshot.position.index, snapshot.bytes), 0)
   }
 
   /// See `NodeEvent.releaseSpace`. Repeated requests cause at most one snapshot in ten seconds.

@@ -566,7 +566,9 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     isStopping = true
     guard let member = stage.member else { return finish(nil) }
     proposals.close()
-    let drainTimeout = max(member.node.operationTimeout, Self.drainTimeoutMin)
+    // Writes that keep failing raise the timeout, although waiting does not help them.
+    let timeout = member.node.cannotWrite ? .zero : member.node.operationTimeout
+    let drainTimeout = max(timeout, Self.drainTimeoutMin)
     resign { [self] in
       guard let forwardingEnd, host.now < forwardingEnd else {
         return closeWhenDrained(until: host.now + drainTimeout)

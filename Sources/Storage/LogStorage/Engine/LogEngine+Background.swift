@@ -161,8 +161,10 @@ extension LogEngine {
       cleaner.delete(temporaryFile: segment.name)
       // Requests fail only if the writer is blocked on this file, and cannot try a smaller one.
       if !allocator.shrink(), allocator.isAwaited {
-        // A node has its headroom for deletions.
-        let usesReserve = allocator.exemptBytes > 0 && reserve.exists && !isClusterMember
+        // A node has its headroom for deletions, but the snapshot before a reset can take that.
+        let isReset = if case .reset? = queue.first { true } else { false }
+        let usesReserve =
+          allocator.exemptBytes > 0 && reserve.exists && (!isClusterMember || isReset)
         if usesReserve { reserve.requestRelease() } else { failQueuedWrites(cause, []) }
       }
       allocator.didFailToPreallocate()

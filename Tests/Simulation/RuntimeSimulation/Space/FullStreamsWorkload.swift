@@ -262,6 +262,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   func checkIdleCluster(_ cluster: Cluster) throws {
     try cluster.onFullDisks { [self] members in
       let node = random.pick(members)
+      if !disks.isQuota, random.oneIn(8) { await restartWithLargeFallback(members, cluster) }
       await createGroups(on: node)
       guard let session = try? await send([["RAFT", "SESSION"]], to: node)[0]?.number else {
         return
@@ -316,17 +317,26 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     }
   }
 
+  /// Restarts the nodes while their previous snapshot is much larger than the newest.
+  private func restartWithLargeFallback(_ members: [NodeID], _ cluster: Cluster) async {
+    for _ in 0..<40 {
+      stringCount += 1
+      let command = ["SET", "s\(stringCount)", random.text(bytes: 25_000)]
+      guard await send([command], to: members[0], mayBeFull: true)[0] == .ok else { break }
+    }
+    for keys in [["missing"], (0...stringCount).map { "s\($0)" }] {
+      await send([["DEL"] + keys], to: members[0])
+      await cluster.tasks.sleep(for: .milliseconds(20))
+      for node in members { _ = try? await cluster.nodes[node].takeSnapshot() }
+    }
+    for node in members { await cluster.restartGracefully(node) }
+  }
+
   /// Fills a raised quota, and lowers it again in a rolling restart under writes.
   private func lowerQuota(of members: [NodeID], _ cluster: Cluster, _ random: inout SplitMix64)
     async
   {
-    func restart(_ node: NodeID) async {
-      let old = cluster.nodes[node]
-      old.stop()
-      await cluster.require("node \(node) does not restart") { cluster.nodes[node] !== old }
-      cluster.nodes.heal()
-      await cluster.tasks.sleep(for: .seconds(1))
-    }
+    let restart = cluster.restartGracefully
     func fill(requests: Int) async {
       for _ in 0..<requests where oracle.isPassing {
         guard await append(to: members.last!, &random) else { break }
@@ -391,6 +401,14 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
 }
 
 extension RuntimeCluster {
+  fileprivate func restartGracefully(_ node: NodeID) async {
+    let old = nodes[node]
+    old.stop()
+    await require("node \(node) does not restart") { nodes[node] !== old }
+    nodes.heal()
+    await tasks.sleep(for: .seconds(1))
+  }
+
   /// Runs `body` without faults on the members that have enough space, and lets the cluster converge.
   func onFullDisks(_ body: @escaping @Sendable ([NodeID]) async -> Void) throws {
     nodes.setRoundTripDelay(.zero)
