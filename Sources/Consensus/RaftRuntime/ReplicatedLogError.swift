@@ -235,7 +235,7 @@ extension ReplicatedLogError {
       self.init(.notLeader, "leadership is being transferred to node \(target)", leader: target)
       fields.isDuringTransfer = true
     case .leaderNotReady:
-      self.init(.notLeader, "the leader has not committed an entry in its term yet; retry later")
+      self.init(.notLeader, "the leader is waiting for a majority to catch up; retry later")
     case .timedOut: self.init(.notLeader, "the read timed out before leadership was confirmed")
     case .overloaded(let waiting, let limit, let unit):
       self.init(

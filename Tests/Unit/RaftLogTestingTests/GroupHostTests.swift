@@ -189,6 +189,8 @@ import Testing
       try await hosts.sleep(for: .seconds(60))
       #expect(try await hosts[2].placement(of: "a").leaving == [1])
       hosts.kill(1)
+      try await hosts.sleep(for: .seconds(290))
+      #expect(try await hosts[2].placement(of: "a").leaving == [1])
       try await move
     }
   }

@@ -1,3 +1,4 @@
+import Logging
 import Raft
 
 // The leader of each group changes its members until they match the record. It adds voters before it
@@ -135,8 +136,19 @@ extension ReplicaSupervisor {
         $0.gapCount > 0 || $0.restorePoints?.lowerBound ?? 0 >= max(status.compacted, 1)
       }
       let uploaders = mayLackEntries == true ? others.filter(responsive.contains) : []
-      let isReady = !(record.hosts + uploaders).contains(where: record.awaits)
-      return isReady ? .change(.remove(host)) : .wait(for: nil)
+      guard !(record.hosts + uploaders).contains(where: record.awaits) else { return .wait(for: nil) }
+      // A voter that is only restarting can still fill a gap.
+      if archive?.gapCount ?? 0 > 0, others.contains(where: record.awaits) {
+        if gapWait?.revision != record.revision {
+          gapWait = (record.revision, runtime.loop.now + .seconds(300))
+          runtime.loop.execute(after: .seconds(301)) { [weak self] in self?.signal() }
+          runtime.logger(for: group).warning(
+            "move waits up to 5 minutes for an old member to fill a gap in the archive",
+            metadata: ["members": "\(others.filter(record.awaits))"])
+        }
+        if runtime.loop.now < gapWait!.end { return nil }
+      }
+      return .change(.remove(host))
     }
     return record.isSettled ? nil : .settle(status.configuration.index)
   }
