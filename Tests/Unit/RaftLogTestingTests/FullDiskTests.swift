@@ -107,6 +107,46 @@ private struct Deleter: StateMachine, Codable {
     #expect(cluster[diskOf: 1].diskFullErrors == 0)
   }
 
+  @Test func followerKeepsRoomToRetryASnapshotThatFailedOnce() async throws {
+    let cluster = try Blobs.cluster()
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    for node in cluster.nodes { cluster[diskOf: node].capacity = Self.capacity }
+    for key in 0..<16 { try cluster.perform(Blobs.set(key), on: leader) }
+    cluster.advance(by: .seconds(2))
+    try cluster.perform(Blobs.set(0), on: follower)
+    cluster[diskOf: follower].capacity = 0
+    let index = try? await cluster.run { try await cluster[follower].takeSnapshot() }
+    try #require(index == nil)
+    cluster[diskOf: follower].capacity = Self.capacity
+    cluster.advance(by: .milliseconds(600))
+    for key in 0..<100 { try cluster.perform(Blobs.set(key % 16), on: leader) }
+    cluster.advance(by: .seconds(20))
+    #expect(try cluster.read(on: follower) { $0.values.count } == 16)
+  }
+
+  @Test func partialSnapshotYieldsToTheEntriesOfTheNextLeader() async throws {
+    let cluster = try Blobs.cluster { $0.raft.chunkBytes = 16_000 }
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    let disk = cluster[diskOf: follower]
+    disk.capacity = Self.capacity
+    cluster.isolate(follower)
+    for key in 0..<100 {
+      try cluster.perform(Blobs.set(key % 22), on: leader)
+      if key > 96 { _ = try await cluster.run { try await cluster[leader].takeSnapshot() } }
+    }
+    cluster.host(of: follower).limitBandwidth(bytesPerSecond: 1_000_000)
+    cluster.heal()
+    let name = DirectoryEvidence.FileNames.receivedFile
+    while try !disk.list().contains(where: { $0.name == name && $0.size > 280_000 }) {
+      try #require(cluster.now < .seconds(60))
+      cluster.advance(by: .milliseconds(5))
+    }
+    cluster.isolate(leader)
+    cluster.advance(by: .seconds(30))
+    #expect(try cluster.read(on: follower) { $0.values.count } == 22)
+    #expect(disk.diskFullErrors == 0)
+  }
+
   /// The snapshot fits only in place of the follower's headroom, with `slack` bytes to spare.
   @Test(arguments: [0, 10_000, 30_000, 60_000])
   func snapshotThatBarelyFitsIsInstalledDespiteAnyCrash(slack: Int) async throws {

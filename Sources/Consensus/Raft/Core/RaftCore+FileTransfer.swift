@@ -72,18 +72,21 @@ extension RaftCore {
       previous: segment.previous.index, hint: log.rejectionHint(for: segment.previous))
   }
 
-  /// A partly received file whose entries have arrived in another way, as from the next leader.
+  /// A partly received file whose entries arrive in another way, as from the next leader.
   package var obsoleteTransfer: UID? {
-    guard let transfer = server.incomingTransfer, !transfer.isSubmitted,
-      case .matched? = reasonToSkip(transfer.file)
-    else { return nil }
-    return transfer.file.uid
+    guard let transfer = server.incomingTransfer, !transfer.isSubmitted else { return nil }
+    if case .matched? = reasonToSkip(transfer.file) { return transfer.file.uid }
+    // A node without space accepts no entries, and this file may be the reason.
+    let (term, logEnd) = transfer.lastChunk
+    let isAbandoned = logEnd != server.log.last || term != server.hardState.term && !server.hasSpace
+    return isAbandoned ? transfer.file.uid : nil
   }
 
   private mutating func storeChunk(_ chunk: FileChunk) {
     if server.incomingTransfer?.file != chunk.file {
       server.incomingTransfer = IncomingTransfer(chunk.file)
     }
+    server.incomingTransfer?.lastChunk = (server.hardState.term, server.log.last)
     guard server.incomingTransfer?.accept(chunk) ?? false else { return }
     server.effects.append(.storeChunk(chunk))
     guard server.incomingTransfer?.isComplete ?? false else { return }

@@ -7,6 +7,8 @@ struct IncomingTransfer {
   private(set) var received = 0
   /// Whether the complete file has been submitted for verification or installation.
   private(set) var isSubmitted = false
+  /// The node's term and last entry when the latest chunk arrived.
+  var lastChunk = (term: Term(0), logEnd: LogPosition())
 
   init(_ file: TransferFile) { self.file = file }
 

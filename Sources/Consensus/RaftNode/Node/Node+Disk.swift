@@ -82,7 +82,8 @@ extension Node {
     switch result {
     case .success(let bytes): state.snapshots.stage(uid, bytes: bytes, on: &state.snapshotLane)
     case .failure(let error):
-      schedule.didFail((error as? StorageError)?.isOutOfSpace == true ? .noSpace : .other, at: now)
+      space.lacksRoomForSnapshot = (error as? StorageError)?.isOutOfSpace == true
+      schedule.didFail(space.lacksRoomForSnapshot ? .noSpace : .other, at: now)
       handleSnapshotError(error)
       state.snapshots.discard(uid, on: &state.snapshotLane)
     }

@@ -177,7 +177,7 @@ extension Node {
         at: 1, term: 0, time: .epoch, group: group, engine.options.compression)
       effect = .send(Packet(envelope, batches: [batch]))
     case .chunk(let chunk):
-      let growth = nextSnapshotBytes.map { $0 - (snapshots.newest?.bytes ?? 0) } ?? 0
+      let growth = snapshotGrowthBytes
       switch sender.decide(
         on: chunk, growthBytes: growth, corruptSnapshot: repairer.corruptSnapshot, state)
       {

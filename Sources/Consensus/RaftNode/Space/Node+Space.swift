@@ -23,6 +23,8 @@ struct SpaceState {
   /// The snapshot that a leader has last tried to send, until the node has applied its entries. The
   /// files that can yield to it must not return between two attempts.
   fileprivate var incomingSnapshot: (index: LogIndex, bytes: Int) = (0, 0)
+  /// Whether a snapshot has run out of space, and no measurement since has shown room for one.
+  var lacksRoomForSnapshot = false
   /// Whether the writes that are being retried failed on the disk, or at a limit that will not move.
   var hasWriteFailed = false
   /// See `SpaceBudget.overdraftBytesMax`. It falls as the log shrinks.
@@ -139,6 +141,13 @@ extension Node {
     return min(newest + growth, live.snapshotBytes) + Layout.page + unapplied
   }
 
+  /// How much larger than the newest snapshot the next one may be, if it compresses as well.
+  var snapshotGrowthBytes: Int {
+    let uncompressed = newestSnapshotBytes + savedSnapshotBytes
+    let ratio = Double(newestSnapshotBytes) / Double(max(uncompressed, 1))
+    return Int(Double((nextSnapshotBytes ?? uncompressed) - uncompressed) * ratio)
+  }
+
   /// The next two segments from a larger disk that the cleaner will move.
   private var oversizedSegments: ArraySlice<SegmentRecord> {
     guard retention.liveData != nil else { return [] }
@@ -245,7 +254,13 @@ extension Node {
 
   /// Computes the budget, reports it to the core, and frees space if necessary.
   mutating func checkSpace() {
-    if applied >= space.incomingSnapshot.index { space.incomingSnapshot = (0, 0) }
+    if space.incomingSnapshot.bytes > 0, applied >= space.incomingSnapshot.index,
+      !snapshots.isTaking
+    {
+      // A local snapshot may have failed only because both did not fit.
+      space.incomingSnapshot = (0, 0)
+      schedule.allowRetry()
+    }
     let usage = measureSpace()
     (space.bytesUntilCheck, space.deadline) = (diskFull == nil ? budget.checkIntervalBytes : 0, nil)
     guard core.roleKind != .halted else { return }
@@ -314,8 +329,9 @@ extension Node {
     // Nothing paces a follower outside of the quorum, so half a step also stays free for a repack.
     let slack = (core.roleKind == .leader ? min(step, usage.stepBytesMin) : step) / 2
     let reserved = usage.snapshotBytes + (usage.nextSnapshotBytes ?? 0) + slack
+    if engine.diskBytes + reserved <= usage.capacity ?? .max { space.lacksRoomForSnapshot = false }
     let isBlocked =
-      usage.snapshotFailure == .noSpace && engine.diskBytes + reserved > usage.capacity ?? .max
+      usage.snapshotFailure == .noSpace && space.lacksRoomForSnapshot
       || diskFull != nil && !isReclaiming
     // Only a later entry can help then. Space that has not been measured yet is for the snapshot.
     let disk = usage.capacity.map {
@@ -353,7 +369,10 @@ extension Node {
 
   /// Compacts the log, and starts a snapshot if space or a lagging follower calls for one.
   private mutating func reclaimSpace() {
-    if let uid = core.obsoleteTransfer { failTransfer(uid) }
+    if let uid = core.obsoleteTransfer {
+      failTransfer(uid)
+      space.incomingSnapshot.index = 0
+    }
     let (wasHolding, isNearlyFull) = (sender.isHolding, diskFull != nil || !allFilesFit)
     sender.updateHold(within: space, bytesKept: schedule.policy.bytesKept, &state)
     compact(on: .spaceCheck(isNearlyFull: isNearlyFull || engine.shrinksStart))

@@ -119,7 +119,7 @@ struct ServeOptions: ParsableArguments {
     help: .init(
       """
       The number of entries that compaction retains for lagging followers, subject to a size \
-      limit. More may remain, because the log also keeps the entries after the previous \
+      limit. Unless space is short, the log also keeps the entries after the previous \
       snapshot, which is the fallback if the newest is corrupt. A follower that needs compacted \
       entries receives a snapshot. (default: 10000)
       """, valueName: "count"))

@@ -130,6 +130,25 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
     await cluster.tasks.sleep(for: .seconds(3))
   }
 
+  /// Nothing paces a member that has just restarted, and it must catch up without a smaller state.
+  private func replaceValuesDuringCrashes(on members: [NodeID], of cluster: Cluster) async {
+    async let crashes: Void = cluster.crashRepeatedly()
+    for _ in 0..<10 where oracle.isPassing {
+      let node = cluster.nodes[cluster.lastLeader!]
+      for _ in 0..<20 {
+        guard await delete(1, padding: random.text(bytes: 40_000), on: node) else { break }
+        _ = try? await node.perform(value(&random))
+      }
+      await cluster.tasks.sleep(for: .milliseconds(200))
+    }
+    await crashes
+    for node in members {
+      await cluster.require("node \(node) does not catch up") {
+        (try? await readState(of: cluster.nodes[node], oracle)) != nil
+      }
+    }
+  }
+
   func checkIdleCluster(_ cluster: Cluster) throws {
     try cluster.onFullDisks { [self] members in
       let id = random.pick(members)
@@ -159,7 +178,7 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
           }
         }
       }
-      if random.oneIn(8) { await cluster.crashRepeatedly() }
+      if random.oneIn(8) { await replaceValuesDuringCrashes(on: members, of: cluster) }
       if random.oneIn(4) { await deleteNothingWhileSnapshotsFail(on: members, of: cluster) }
       await cluster.require("writes do not resume after a deletion") {
         await write(on: id, of: cluster)
