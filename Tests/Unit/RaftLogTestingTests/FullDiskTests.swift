@@ -107,10 +107,11 @@ private struct Deleter: StateMachine, Codable {
     #expect(cluster[diskOf: 1].diskFullErrors == 0)
   }
 
-  @Test func followerKeepsRoomToRetryASnapshotThatFailedOnce() async throws {
+  @Test(arguments: [100, 300, 600, 900])
+  func followerKeepsRoomToRetryASnapshotThatFailedOnce(pauseMilliseconds: Int) async throws {
     let cluster = try Blobs.cluster()
     let (leader, follower) = (try cluster.leader(), try cluster.follower())
-    for node in cluster.nodes { cluster[diskOf: node].capacity = Self.capacity }
+    cluster[diskOf: follower].capacity = Self.capacity
     for key in 0..<16 { try cluster.perform(Blobs.set(key), on: leader) }
     cluster.advance(by: .seconds(2))
     try cluster.perform(Blobs.set(0), on: follower)
@@ -118,8 +119,10 @@ private struct Deleter: StateMachine, Codable {
     let index = try? await cluster.run { try await cluster[follower].takeSnapshot() }
     try #require(index == nil)
     cluster[diskOf: follower].capacity = Self.capacity
-    cluster.advance(by: .milliseconds(600))
-    for key in 0..<100 { try cluster.perform(Blobs.set(key % 16), on: leader) }
+    cluster.advance(by: .milliseconds(pauseMilliseconds))
+    try await cluster.run {
+      for key in 0..<100 { try await cluster[leader].perform(Blobs.set(key % 16)) }
+    }
     cluster.advance(by: .seconds(20))
     #expect(try cluster.read(on: follower) { $0.values.count } == 16)
   }
