@@ -241,6 +241,22 @@ def test_removal_first_repairs_the_remaining_voter(cluster):
     check(node, "s", range(1, 11))
 
 
+@pytest.mark.parametrize("command", ["remove", "replace"])
+def test_change_with_a_learner_first_repairs_the_remaining_member(cluster, command):
+    voter, learner = cluster.start("--scrub-every", "off", size=1)[1], Node(cluster, 2)
+    learner.start("--join", voter.peer_address, peers=[learner])
+    raftlog("members", "add", "--learner", learner.member, "--at", voter.client_address)
+    append(voter, "s", 10, batch=1)
+    cluster.wait_until(lambda: learner.try_call("XLEN", "s") == 10, "the learner has caught up")
+    old, node = (learner, voter) if command == "remove" else (voter, learner)
+    corrupt(node, "s", 5)
+    successor = [learner.member] if command == "replace" else []
+    raftlog("members", command, old.id, *successor, "--at", voter.client_address)
+    old.stop()
+    raftlog("scrub", "--at", node.client_address)
+    check(node, "s", range(1, 11))
+
+
 def test_slow_reader_receives_records_that_are_trimmed_during_its_reply(cluster):
     cluster.start("--log-max", "96MiB", size=1)
     node, last = cluster[1], count(48 * MIB)

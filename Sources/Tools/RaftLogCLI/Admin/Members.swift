@@ -81,6 +81,7 @@ struct Members: ParsableCommand {
 
     func execute() throws -> ExitStatus {
       let session = try MembershipSession(connection)
+      try session.scrubVoters(beforeRemoving: old, for: node.id)
       try session.submit(["RAFT", "REPLACE", "\(old)", "\(node.id)", node.address])
       try session.waitUntilVoter(node.id)
       return .clean
@@ -107,7 +108,7 @@ struct Members: ParsableCommand {
   struct Remove: RaftlogCommand {
     static let configuration = CommandConfiguration(
       abstract: "Removes a member from the cluster. Stop its process afterwards.",
-      discussion: "Before a voter is removed, the other reachable voters scrub their logs.")
+      discussion: "The other reachable voters scrub their logs first.")
 
     @Argument(help: "The member's ID.")
     var id: NodeID

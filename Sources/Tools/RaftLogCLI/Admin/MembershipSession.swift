@@ -49,9 +49,11 @@ struct MembershipSession {
   }
 
   /// Repairs the other reachable voters, because the one that leaves may have the only intact copy.
-  func scrubVoters(beforeRemoving id: NodeID) throws {
-    let voters = try members().filter { $0.fields["suffrage"] == "voter" }
-    guard voters.contains(where: { $0.id == id }) else { return }
+  /// A `successor` that is not yet a member gets a verified copy instead.
+  func scrubVoters(beforeRemoving id: NodeID, for successor: NodeID? = nil) throws {
+    let members = try members()
+    guard Set([id, successor ?? id]).isSubset(of: members.map(\.id)) else { return }
+    let voters = members.filter { $0.fields["suffrage"] == "voter" || $0.id == successor }
     let (listed, progress) = (blocking { await client.fetchStatuses() }, ProgressLine("scrubbing"))
     for (voter, fields) in voters where voter != id && fields["responsive"] != "no" {
       let advertised = fields["client"].flatMap { PeerAddress("\(voter)=\($0)") }
@@ -69,7 +71,7 @@ struct MembershipSession {
       throw CommandFailure(
         .corrupt,
         "node \(id) was not removed, because node \(voter) failed its scrub: \(reason); repair "
-          + "that node, or skip the check with RAFT REMOVE")
+          + "that node, or skip the check with RAFT \(successor == nil ? "REMOVE" : "REPLACE")")
     }
   }
 
