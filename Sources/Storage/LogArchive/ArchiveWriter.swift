@@ -233,12 +233,13 @@ package struct ArchiveWriter {
       addsBase: added != nil, isComplete: archived != nil || added != nil)
   }
 
-  /// The entries between restore points that the log can still supply.
+  /// The entries between restore points that the log can still supply, from the start of each gap.
   package var fillableGaps: [Range<LogIndex>] {
     let points = catalog.restorePoints
     guard let first = points.first, let last = points.last else { return [] }
     return catalog.missingEntries(in: first.lowerBound + 1..<last.upperBound + 1)
-      .filter { $0.lowerBound >= firstIndex && $0.upperBound <= lastIndex + 1 }
+      .filter { $0.lowerBound >= firstIndex && $0.lowerBound <= lastIndex }
+      .map { $0.clamped(to: 0..<lastIndex + 1) }
   }
 
   // MARK: Uploads

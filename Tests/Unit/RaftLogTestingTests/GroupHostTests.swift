@@ -164,6 +164,40 @@ import Testing
     }
   }
 
+  @Test(arguments: [0, 1, 2], [false, true])
+  func oldMemberThatReturnsFillsTheGap(outageRounds: Int, failsAgain: Bool) async throws {
+    let store = SimulatedArchiveStore()
+    try await withHosts(members: [1], store: store) { hosts in
+      func compact(on members: [NodeID]) async throws {
+        for host in members {
+          let log = try await hosts[host].group("a")!
+          for _ in 0..<10 { try await log.trim(before: log.append([2])) }
+          _ = try await log.takeSnapshot()
+        }
+        try await hosts.sleep(for: .seconds(25))
+      }
+      for round in 0..<3 {
+        store.isAvailable = round < 2
+        try await compact(on: [1])
+      }
+      async let move: Void = hosts[2].setMembers(of: "a", to: [2, 3])
+      try await hosts.sleep(for: .seconds(10))
+      hosts.kill(1)
+      for round in 0..<4 {
+        store.isAvailable = round >= outageRounds
+        try await compact(on: [2, 3])
+      }
+      func ranges() throws -> Int { try Archive(store: store).catalog().restorePoints.count }
+      try #require(try ranges() == 2)
+      store.isAvailable = !failsAgain
+      try hosts.restart(1)
+      try await hosts.sleep(for: .seconds(10))
+      store.isAvailable = true
+      try await move
+      #expect(try ranges() == 1)
+    }
+  }
+
   @Test func moveWaitsForARunningHostThatHasLostItsArchive() async throws {
     let stores = [SimulatedArchiveStore(), SimulatedArchiveStore()]
     let isMounted = Atomic(true)

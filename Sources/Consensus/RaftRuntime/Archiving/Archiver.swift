@@ -211,7 +211,8 @@ final class Archiver: @unchecked Sendable {
   private func survey(_ member: OpenMember, isLeaving: Bool = false) {
     (isBusy, latest, listing) = (true, (host.now, member.node.appendedBytes), nil)
     let due = expected.flatMap { $0.deadline <= host.now ? $0.index : nil }
-    run { [lane, log = source(member)] in
+    let log = source(member)
+    run { [lane] in
       try lane.begin(log, lists: true)
       return log.epochs.epochs.isEmpty || lane.report.isForked ? [] : lane.fillableGaps
     } then: { [self] (gaps: [Range<LogIndex>], member) in
@@ -220,7 +221,9 @@ final class Archiver: @unchecked Sendable {
       if let due, status.restorePoints?.upperBound ?? 0 < due {
         return fail(ArchiveLane.Failure.notUploaded(due), member)
       }
-      if isLeaving, gaps.isEmpty, !isForked { gaplessTime = host.now }
+      // A node that is catching up may yet get the rest of a gap.
+      let mayFillMore = status.gapCount > 0 && log.committed < due ?? 0 && !member.node.isDiskFull
+      if isLeaving, gaps.isEmpty, !isForked, !mayFillMore { gaplessTime = host.now }
       if due != nil || expected == nil {
         let allowance = listingInterval + options.interval + Self.uploadAllowance
         expected = (member.applyScheduler.target, host.now + allowance)
@@ -323,7 +326,17 @@ final class Archiver: @unchecked Sendable {
     var first = min(archived + 1, firstInGap ?? .max)
     // After an overrun, hold the entries of the next base, or a slow store would never get one.
     if first < member.node.firstIndex { first = max(first, nextUpload) }
+    let hasGap = status.gapCount > 0 || archived + 1 < member.node.firstIndex
+    if hasGap, keepsLogForLeavingMember(member) { first = min(first, member.node.firstIndex) }
     if exchange(&member.archiveHold.firstIndex, with: first) < first { context.step(.unpinned) }
+  }
+
+  /// A member that leaves a hosted group must not need a snapshot, which would replace the entries
+  /// that only it can archive. This yields early, because an overrun ends the entire hold.
+  private func keepsLogForLeavingMember(_ member: OpenMember) -> Bool {
+    guard let hosts = (host as? any SharedHost)?.plan.hosts else { return false }
+    return member.node.status.members.contains { !hosts.contains($0.id) }
+      && member.node.unarchivedBytes <= options.unarchivedBytesMax / 2 && !member.node.isLowOnSpace
   }
 
   private func succeed() {

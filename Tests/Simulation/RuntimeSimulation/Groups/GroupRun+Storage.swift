@@ -51,6 +51,12 @@ extension GroupRun {
     try await hosts.sleep(for: .milliseconds(random.next(below: 5000)))
     hosts.kill(id)
     restartTimes[id] = hosts.now + .seconds(random.next(below: 20))
+    for host in Array(repeating: members.sorted(), count: 8).joined() where hasLoad {
+      guard let node = try? await hosts[host].group(name) else { continue }
+      for _ in 0..<4 { try await node.perform([-1]) }
+      try await node.takeSnapshot()
+      try await hosts.sleep(for: .milliseconds(400))
+    }
   }
 
   /// Replaces a group by its last restore point, as the guide describes.
