@@ -251,7 +251,7 @@ def test_change_with_a_learner_first_repairs_the_remaining_member(cluster, comma
     old, node = (learner, voter) if command == "remove" else (voter, learner)
     corrupt(node, "s", 5)
     successor = [learner.member] if command == "replace" else []
-    raftlog("members", command, old.id, *successor, "--at", voter.client_address)
+    raftlog("members", command, old.id, *successor, "--at", client_addresses([old, node]))
     old.stop()
     raftlog("scrub", "--at", node.client_address)
     check(node, "s", range(1, 11))

@@ -187,7 +187,9 @@ where Machine.Command == [Int], Machine.Output == Int {
   func finishTasks() throws {
     // A move waits for five minutes if a lost replica has left a gap in the archive.
     let mayWait = plan.archives && groups.values.contains(where: \.hasLostReplica)
-    try require("the end of \(unfinished)", within: .seconds(mayWait ? 420 : 120)) { unfinished.isEmpty }
+    try require("the end of \(unfinished)", within: .seconds(mayWait ? 420 : 120)) {
+      unfinished.isEmpty
+    }
   }
 
   func require(_ name: @autoclosure () -> String, within limit: Duration, _ isDone: () -> Bool)

@@ -136,7 +136,9 @@ extension ReplicaSupervisor {
         $0.gapCount > 0 || $0.restorePoints?.lowerBound ?? 0 >= max(status.compacted, 1)
       }
       let uploaders = mayLackEntries == true ? others.filter(responsive.contains) : []
-      guard !(record.hosts + uploaders).contains(where: record.awaits) else { return .wait(for: nil) }
+      guard !(record.hosts + uploaders).contains(where: record.awaits) else {
+        return .wait(for: nil)
+      }
       // A voter that is only restarting can still fill a gap.
       if archive?.gapCount ?? 0 > 0, others.contains(where: record.awaits) {
         if gapWait?.revision != record.revision {
