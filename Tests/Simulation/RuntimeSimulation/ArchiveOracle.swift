@@ -35,6 +35,13 @@ final class ArchiveOracle: @unchecked Sendable {
   /// The first archived entry that no node has applied.
   var unappliedIndex: LogIndex? { archived.keys.filter { committed[$0] == nil }.min() }
 
+  var isCurrent: Bool { restorePoints.last?.upperBound == committed.keys.max() }
+
+  /// Starts from the history of the group that this one was restored from.
+  func inherit(from source: ArchiveOracle, through index: LogIndex) {
+    committed = source.committed.filter { $0.key <= index }
+  }
+
   func willApply(_ batches: [StoredBatch]) {
     checking {
       for stored in batches {

@@ -47,7 +47,7 @@ final class ArchiveSimulation: @unchecked Sendable {
 
   let checker: ArchiveOracle
   /// Set while there are faults.
-  private var host: ((NodeID) -> SimulatedHost)?
+  private var stall: ((NodeID, UInt64) -> Void)?
   private let oracle: RuntimeOracle
   private var options: ArchiveOptions
   private var random: SplitMix64
@@ -58,19 +58,22 @@ final class ArchiveSimulation: @unchecked Sendable {
   private var delayedChanges: [() throws -> Void] = []
   private var newestName: String?
 
-  init(_ oracle: RuntimeOracle, seed: UInt64) {
+  /// With `keepsAll`, no restore point expires, and no unarchived entry exceeds the limit.
+  init(_ oracle: RuntimeOracle, keepsAll: Bool = false, seed: UInt64) {
     self.oracle = oracle
     random = SplitMix64(seed: seed)
     faultPeriod = random.pick([8, 30, 1000])
-    let retention = random.pick([nil, .milliseconds(200), .seconds(1), .seconds(3)] as [Duration?])
+    let retention =
+      keepsAll
+      ? nil : random.pick([nil, .milliseconds(200), .seconds(1), .seconds(3)] as [Duration?])
     checker = ArchiveOracle(oracle, retention: retention)
     options = ArchiveOptions(store: checker.store)
     options.retention = retention
     options.interval = .milliseconds(random.pick([50, 200, 1000]))
-    options.unarchivedBytesMax = random.pick([0, 100_000, 1 << 30])
+    options.unarchivedBytesMax = keepsAll ? 1 << 30 : random.pick([0, 100_000, 1 << 30])
   }
 
-  var hasFaults: Bool { host != nil }
+  var hasFaults: Bool { stall != nil }
 
   func configure(_ configuration: inout NodeConfiguration) {
     configuration.archive = options
@@ -78,10 +81,14 @@ final class ArchiveSimulation: @unchecked Sendable {
     configuration.options.willApply = { [checker] in checker.willApply($0) }
   }
 
-  /// Starts the faults. `host` returns the current host of a node.
-  func startFaults(host: @escaping (NodeID) -> SimulatedHost) { self.host = host }
+  /// Starts the faults. `stall` blocks a node's archive lane until a time in nanoseconds.
+  func startFaults(stall: @escaping (NodeID, UInt64) -> Void) { self.stall = stall }
 
-  func endFaults() { (host, outageEnd, delayedChanges) = (nil, 0, []) }
+  func endFaults() { (stall, outageEnd, delayedChanges) = (nil, 0, []) }
+
+  func startOutage(for duration: Duration) {
+    outageEnd = oracle.world.now + UInt64(duration / .nanoseconds(1))
+  }
 
   /// May start an outage or complete a delayed request.
   func disturb() {
@@ -96,7 +103,7 @@ final class ArchiveSimulation: @unchecked Sendable {
 
   /// May delay the next request of a node, which has then been planned with old knowledge.
   private func hangSometimes(_ node: NodeID) {
-    if random.oneIn(8) { host?(node).stall(.archive, until: randomEnd()) }
+    if random.oneIn(8) { stall?(node, randomEnd()) }
   }
 
   private func change(_ request: String, from node: NodeID, _ body: @escaping () throws -> Void)

@@ -7,7 +7,7 @@ extension RuntimeCluster {
   /// Disturbs the store until `checkArchive`. The cluster must pass its liveness checks meanwhile.
   func startArchiveFaults() {
     guard let archive else { return }
-    archive.startFaults(host: nodes.host)
+    archive.startFaults { [host = nodes.host] in host($0).stall(.archive, until: $1) }
     tasks.start { [self] in
       while archive.hasFaults {
         archive.disturb()

@@ -67,7 +67,7 @@ final class RuntimeOracle: @unchecked Sendable {
   private var clock: Moment = 0
   private var activeKeys = [0, 1, 2]
   /// The number of writes that are pending or have an unknown outcome, indexed by key.
-  private var unresolvedWrites = [0, 0, 0]
+  private var unresolvedWrites: ArraySlice = [0, 0, 0]
 
   init(
     seed: UInt64, actions: [RuntimeAction], trace: ((String) -> Void)?,
@@ -79,9 +79,11 @@ final class RuntimeOracle: @unchecked Sendable {
     self.actionLog = actionLog
   }
 
-  init(of group: String, in parent: RuntimeOracle) {
+  init(of group: String, firstKey: Int, in parent: RuntimeOracle) {
     (world, result, trace, actionLog) = (parent.world, RunResult(actions: []), nil, nil)
     self.parent = (parent, group)
+    unresolvedWrites = Array(repeating: 0, count: firstKey + 3)[firstKey...]
+    activeKeys = Array(keys)
   }
 
   /// All keys allocated so far, including those that the clients no longer use.
@@ -129,7 +131,7 @@ final class RuntimeOracle: @unchecked Sendable {
     let slot = random.next(below: activeKeys.count)
     if allowsRead, random.oneIn(2) { return begin(.read, key: activeKeys[slot]) }
     if unresolvedWrites[activeKeys[slot]] == Self.unresolvedWritesMax {
-      activeKeys[slot] = unresolvedWrites.count
+      activeKeys[slot] = unresolvedWrites.endIndex
       unresolvedWrites.append(0)
     }
     // Space the written values far apart, so that incrementing a register does not produce the

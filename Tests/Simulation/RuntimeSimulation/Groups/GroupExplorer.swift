@@ -8,8 +8,8 @@ package struct GroupExplorer: Explorer {
     enum Kind: CaseIterable {
       case crash, powerCut, blackout, gracefulRestart
       case isolate, separate, heal, stallLink, dropConnection, setRoundTrip, setWriteLatency
-      case stallLane, fillDisk, failSync, loseReplica, stepClock
-      case create, delete, move, replaceHost, snapshot, compareReplicas
+      case stallLane, fillDisk, failSync, loseReplica, corruptReplica, stepClock
+      case create, delete, move, moveDuringOutage, restore, replaceHost, snapshot, compareReplicas
     }
 
     let kind: Kind
@@ -26,6 +26,9 @@ package struct GroupExplorer: Explorer {
     case move = "changes of members"
     case replacement = "hosts replaced"
     case loss = "replicas deleted or destroyed"
+    case corruption = "corrupt files"
+    case archive = "archives checked"
+    case restore = "groups restored and imported"
     case failure = "replicas that failed"
     case failover = "failovers of sleeping groups"
     case quietRestart = "restarts of a sleeping follower"
@@ -44,7 +47,8 @@ package struct GroupExplorer: Explorer {
   package init(seed: UInt64, steps: Int = defaultSteps, trace: ((String) -> Void)? = nil) {
     var (random, time) = (SplitMix64(seed: seed), Duration.zero)
     let clients = random.pick([RuntimePlan.ClientKind.inMemory, .inMemory, .persistent])
-    plan = RuntimePlan(&random, clientKind: clients, archives: false, hasSmallDisks: false)
+    let archives = random.oneIn(2)
+    plan = RuntimePlan(&random, clientKind: clients, archives: archives, hasSmallDisks: false)
     let kinds = Action.Kind.allCases.filter { _ in random.oneIn(2) } + [.create, .heal]
     actions = (0..<steps).map {
       time += random.delay(below: .seconds(5))

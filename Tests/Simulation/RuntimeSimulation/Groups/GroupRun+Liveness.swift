@@ -24,7 +24,7 @@ extension GroupRun {
       let hasOnlyOwnFiles = members.allSatisfy { id in
         let expected = placements.filter { $0.members.contains(id) }.map { "host\(id)/\($0.group)" }
         return hosts.isUp(id)
-          && Set(hosts.platform(of: id).disks.keys)
+          && Set(hosts.platform(of: id).disks.keys.filter { !$0.hasPrefix("incoming/") })
             == Set(expected + ["host\(id)", "host\(id)/directory"])
       }
       if hasOnlyOwnFiles, placements.allSatisfy(\.isSettled) { result.succeed(placements) }
@@ -42,6 +42,7 @@ extension GroupRun {
     try checkStates(placements)
     try checkFailure(of: random.pick(members), placements.filter { $0.members.count > 2 })
     try checkStates(placements)
+    try checkArchives(placements)
     guard balancesLeaders else { return }
     try require("balanced leaders", within: .seconds(30)) {
       let leaders = leaders.mapValues(\.leader)
@@ -61,7 +62,9 @@ extension GroupRun {
           guard let node = try await hosts[member].group(placement.group.name),
             node.configuration.group == placement.group
           else { return false }
-          try await node.perform([-1])
+          if try await node.perform([Import.key]) < self[placement.group].importedCount {
+            oracle.recordViolation("\(placement.group) lacks a write that was restored")
+          }
           _ = try await self[placement.group].workload.readState(
             of: node, self[placement.group].oracle)
           let status = try await node.status()

@@ -19,6 +19,8 @@ where Machine.Command == [Int], Machine.Output == Int {
   final class Group: @unchecked Sendable {
     let oracle: RuntimeOracle
     let workload: Workload
+    var archive: ArchiveSimulation?
+    var importedCount = 0
     var (isRetired, hasSettled, hasLostReplica) = (false, false, false)
 
     init(_ oracle: RuntimeOracle, _ workload: Workload) {
@@ -36,15 +38,18 @@ where Machine.Command == [Int], Machine.Output == Int {
   var restartTimes: [NodeID: Duration] = [:]
   /// The hosts whose disks have had a fault.
   var faultyHosts: Set<NodeID> = []
+  var deletedNames: Set<String> = []
+  /// The key is the name of an empty file that marks the directory.
+  var imports: [String: Import] = [:]
   let balancesLeaders: Bool
   private let plan: RuntimePlan
   /// If so, each group has three members, of which it loses one at most.
-  private let losesReplicas: Bool
+  let losesReplicas: Bool
   private let makeWorkload: (Programs, UInt64) -> Workload
   private var destroyed: [(host: NodeID, path: String)] = []
-  private var deletedNames: Set<String> = []
   private var unfinished: [String] = []
-  private var (hasLoad, hasLostDirectory) = (true, false)
+  private(set) var hasLoad = true, hasFilledDisk = false
+  private var hasLostDirectory = false
   private let names = ["a", "A", "b"]
 
   init(
@@ -76,6 +81,7 @@ where Machine.Command == [Int], Machine.Output == Int {
       try perform(action)
     }
     hasLoad = false
+    for group in groups.values { group.archive?.endFaults() }
     hosts.heal()
     hosts.setRoundTripDelay(.zero)
     for host in members {
@@ -110,11 +116,15 @@ where Machine.Command == [Int], Machine.Output == Int {
       var node = $0
       let group = self[node.group!]
       node.logger = group.oracle.logger
-      if hosts.platform(of: node.id).disks[node.directory]?.state.entries[ManifestHeader.names[0]]
-        == nil
-      {
-        group.workload.deleteDatabase(of: node.id)
+      let files = hosts.platform(of: node.id).disks[node.directory]?.state.entries ?? [:]
+      if files[ManifestHeader.names[0]] == nil { group.workload.deleteDatabase(of: node.id) }
+      for restored in files.keys.compactMap({ imports.removeValue(forKey: $0) }) {
+        counts[GroupExplorer.Event.restore] += 1
+        group.importedCount = restored.count
+        group.archive?.checker.inherit(
+          from: restored.source.archive!.checker, through: restored.index)
       }
+      group.archive?.configure(&node)
       return group.workload.makeNode(node)
     }
     // The first hosts are created before `hosts` is set.
@@ -134,9 +144,19 @@ where Machine.Command == [Int], Machine.Output == Int {
     let earlier = groups.filter { $0.key.name == id.name && $0.key.generation < id.generation }
     counts[earlier.isEmpty ? GroupExplorer.Event.creation : .reuse] += 1
     for group in earlier.values { group.isRetired = true }
-    let child = RuntimeOracle(of: "\(id)", in: oracle)
-    groups[id] = Group(child, makeWorkload(Programs(child, version: 2), random.next()))
-    return groups[id]!
+    // An imported group has the registers of its source, so its clients use others.
+    let child = RuntimeOracle(of: "\(id)", firstKey: 1000 * groups.count, in: oracle)
+    let group = Group(child, makeWorkload(Programs(child, version: 2), random.next()))
+    if plan.archives {
+      group.archive = ArchiveSimulation(child, keepsAll: true, seed: random.next())
+    }
+    if hasLoad {
+      group.archive?.startFaults { [unowned self] in
+        hosts.platform(of: $0).stalls[id.name, default: [:]][.archive] = $1
+      }
+    }
+    groups[id] = group
+    return group
   }
 
   func mayBeDeleted(_ group: GroupIdentity) -> Bool { deletedNames.contains(group.name) }
@@ -165,7 +185,11 @@ where Machine.Command == [Int], Machine.Output == Int {
   }
 
   func finishTasks() throws {
-    try require("the end of \(unfinished)", within: .seconds(120)) { unfinished.isEmpty }
+    // A move waits for five minutes if a lost replica has left a gap in the archive.
+    let mayWait = plan.archives && groups.values.contains(where: \.hasLostReplica)
+    try require("the end of \(unfinished)", within: .seconds(mayWait ? 420 : 120)) {
+      unfinished.isEmpty
+    }
   }
 
   func require(_ name: @autoclosure () -> String, within limit: Duration, _ isDone: () -> Bool)
@@ -181,6 +205,9 @@ where Machine.Command == [Int], Machine.Output == Int {
       hosts.advance(by: min(.milliseconds(100), time - hosts.now))
       if oracle.world.hasDroppedEvent {
         oracle.recordViolation("no progress: the clock stands still")
+      }
+      for id in groups.keys.sorted(by: { $0.generation < $1.generation }) where hasLoad {
+        self[id].archive?.disturb()
       }
       if let error = hosts.nodeFailure, faultyHosts.isEmpty { throw error }
       for host in members where !hosts.isUp(host) {
@@ -250,6 +277,7 @@ where Machine.Command == [Int], Machine.Output == Int {
     case .stallLane:
       platform.stalls[replica?.name ?? "", default: [:]][random.pick(HostLane.essential)] = end
     case .fillDisk:
+      hasFilledDisk = true
       faultyHosts.insert(id)
       platform.capacity = platform.disks.values.reduce(random.pick([0, 100_000])) {
         $0 + $1.usedBytes
@@ -275,6 +303,19 @@ where Machine.Command == [Int], Machine.Output == Int {
       let wreck = DiskImage(files: [(ManifestHeader.names[0], [1]), ("destroyed", [])])
       hosts[disksOf: id][path] = random.oneIn(2) ? nil : SimulatedDisk(wreck.state)
       destroyed.append((id, path))
+    case .corruptReplica:
+      start("corruption") { [self] in try await corruptReplica(of: name, on: id, &$0) }
+    case .moveDuringOutage:
+      let others = losesReplicas || chosen == [id] ? chosen : chosen.subtracting([id])
+      start("writes to \(name)") { [self] in
+        try await moveDuringOutage(name, from: id, to: others, &$0)
+      }
+    case .restore:
+      start("restore of \(name)") { [self] in
+        try await restore(
+          name, on: id, members: Set([id] + chosen.subtracting([id]).sorted().prefix(size - 1)),
+          seed: $0.next())
+      }
     case .create:
       // Two hosts race for the name.
       for (host, members) in [(host, chosen), (hosts[other], Set(members.suffix(size)))] {
