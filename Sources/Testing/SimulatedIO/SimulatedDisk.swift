@@ -23,6 +23,8 @@ package enum SimulatedFault: Sendable, Hashable {
   case failRead(call: Int, errno: Int32)
   /// The file exists but cannot be opened. It can still be removed or replaced.
   case unopenable(file: String, errno: Int32)
+  /// The file cannot be created, however much space is free.
+  case uncreatable(file: String, errno: Int32)
 }
 
 /// An in-memory `StorageDirectory` with deterministic fault injection.
@@ -122,6 +124,9 @@ package final class SimulatedDisk: StorageDirectory, @unchecked Sendable {
   package func open(_ name: String, _ access: FileAccess) throws(StorageError) -> any StorageFile {
     for fault in faults {
       if case .unopenable(let file, let errno) = fault, file == name, access != .create {
+        throw recordFailure(.open, name, errno)
+      }
+      if case .uncreatable(name, let errno) = fault, access == .create {
         throw recordFailure(.open, name, errno)
       }
     }

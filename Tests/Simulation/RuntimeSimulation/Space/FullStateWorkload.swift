@@ -180,6 +180,12 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
       }
       if random.oneIn(8) { await replaceValuesDuringCrashes(on: members, of: cluster) }
       if random.oneIn(4) { await deleteNothingWhileSnapshotsFail(on: members, of: cluster) }
+      if random.oneIn(4) {
+        let command = Bytes("-\0" + random.text(bytes: 20_000))
+        await cluster.whileSnapshotFilesFail(on: members, &random) {
+          _ = try? await cluster.nodes[id].perform(command)
+        }
+      }
       await cluster.require("writes do not resume after a deletion") {
         await write(on: id, of: cluster)
       }

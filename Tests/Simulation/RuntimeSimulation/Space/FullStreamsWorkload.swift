@@ -1,12 +1,14 @@
 import LogBuffers
 import LogFormat
 import LogIO
+import LogRecovery
 import RESPCodec
 import RESPKeyspace
 import RESPServer
 import RaftLog
 import RaftLogTesting
 import SimulatedIO
+import SystemPackage
 
 /// Redis clients that fill `SmallDisks` with records and strings, and then delete, drain and read.
 ///
@@ -49,6 +51,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   /// The hashes of the bodies of the acknowledged records in `kept`.
   private var kept: [StreamID: UInt64] = [:]
   private var stringCount = 0
+  private var replySessions: [String] = []
   private var mayBeFull = true
   /// What the nodes add to their quota when they start.
   private var extraQuota = 0
@@ -208,6 +211,29 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     }
   }
 
+  /// Overdraws the share of stored replies. Deletions of a step may then be too large.
+  private func deleteNothingAfterStoringReplies(on node: NodeID, _ random: inout SplitMix64) async {
+    let smallCount = random.next(below: 6)
+    for (i, session) in replySessions.enumerated() {
+      let read = ["GETEX", i < smallCount ? "small" : "large", "PERSIST"]
+      await send([["RAFT", "SESSION", session, "1"] + read], to: node, mayBeFull: true)
+    }
+    for _ in 0..<30 where oracle.isPassing {
+      let key = random.text(bytes: SmallDisks.stepBytes * random.pick([3, 5, 9]) / 10)
+      let reply = await send([["DEL", key]], to: node, mayBeFull: key.utf8.count > 40_000)[0]
+      if reply?.isError("MISCONF") == true { await send([["DEL", key]], to: node) }
+    }
+  }
+
+  private func prepareReplies(on node: NodeID) async {
+    for (key, bytes) in [("small", SmallDisks.stepBytes / 6), ("large", SmallDisks.stepBytes)] {
+      await send([["SET", key, random.text(bytes: bytes)]], to: node, mayBeFull: true)
+    }
+    let opened = await send(
+      .init(repeating: ["RAFT", "SESSION"], count: 8), to: node, mayBeFull: true)
+    replySessions = opened.compactMap { try? $0?.number.description }
+  }
+
   private func createGroups(on node: NodeID) async {
     let groups = ["workers"] + (0..<(hasIdleGroups ? 30 : 0)).map { "idle\($0)" }
     let commands = groups.map { ["XGROUP", "CREATE", "jobs", $0, "0", "MKSTREAM"] }
@@ -232,9 +258,14 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   /// First deletes all but `kept`, if the cluster may be full.
   func write(on node: NodeID, of cluster: Cluster) async -> Bool {
     if mayBeFull {
-      let keys = ["jobs", "other"] + (0...stringCount).map { "s\($0)" }
+      let keys = ["jobs", "other", "small", "large"] + (0...stringCount).map { "s\($0)" }
       guard case .integer? = await send([["DEL"] + keys], to: node)[0] else { return false }
-      mayBeFull = false
+      // A session's next request replaces its stored reply.
+      let requests = replySessions.map { ["RAFT", "SESSION", $0, "2", "DEL", "missing"] }
+      for request in requests {
+        guard case .integer? = await servers.request(request, to: node) else { return false }
+      }
+      (mayBeFull, replySessions) = (false, [])
     }
     return await servers.request(["SET", "liveness", "1"], to: node) == .ok
   }
@@ -276,6 +307,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       let held = try? await send(commands, to: node, mayBeFull: true)[1]?.recordsOfOneStream
       var random = self.random.split()
       mayBeFull = true
+      if !disks.isQuota, random.oneIn(4) { await prepareReplies(on: node) }
       if !disks.isQuota, random.oneIn(4) { await setLargeStrings(on: node, of: cluster, &random) }
       for _ in 0..<2000 where oracle.isPassing {
         guard await append(to: node, &random) else { break }
@@ -294,6 +326,13 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
         // A node that installs a snapshot can lack the records for a while.
         if case .reply(let records) = servers.classify(try await servers.nextReply(on: reader)) {
           _ = try check(records, contain: expected)
+        }
+      }
+      if !replySessions.isEmpty { await deleteNothingAfterStoringReplies(on: node, &random) }
+      if replySessions.isEmpty, random.oneIn(6) {
+        let command = ["DEL", random.text(bytes: 20_000)]
+        await cluster.whileSnapshotFilesFail(on: members, &random) {
+          await send([command], to: node, mayBeFull: true)
         }
       }
       if (try? held?.elements.count) == 1, !disks.isQuota, random.oneIn(4) {
@@ -407,6 +446,26 @@ extension RuntimeCluster {
     await require("node \(node) does not restart") { nodes[node] !== old }
     nodes.heal()
     await tasks.sleep(for: .seconds(1))
+  }
+
+  /// Repeats a useless deletion while some members cannot write snapshots, and may restart those.
+  func whileSnapshotFilesFail(
+    on members: [NodeID], _ random: inout SplitMix64, deleteNothing: () async -> Void
+  ) async {
+    let failing = random.pick([members, members.filter { $0 != lastLeader }, [members[0]]])
+    let fault = SimulatedFault.uncreatable(
+      file: DirectoryEvidence.FileNames.takenSnapshot,
+      errno: random.pick([Errno.noSpace, .ioError]).rawValue)
+    oracle.note("\(fault) on \(failing)")
+    for node in failing { nodes[diskOf: node].faults.append(fault) }
+    let end = nodes.now + .seconds(15)
+    for _ in 0..<100 where nodes.now < end {
+      await deleteNothing()
+      await tasks.sleep(for: .milliseconds(50))
+    }
+    for node in failing where random.oneIn(2) { await restartGracefully(node) }
+    for node in failing { nodes[diskOf: node].clearFaults() }
+    await tasks.sleep(for: .seconds(12))
   }
 
   /// Runs `body` without faults on the members that have enough space, and lets the cluster converge.
