@@ -23,6 +23,7 @@ final class ArchiveLane: @unchecked Sendable {
     let epochs: EpochHistory
     let snapshot: SnapshotName?
     let time: LogTime
+    let now: Duration
     /// The size of the entries after a base, beyond which a restore may not fit on the node's disk.
     let entryBytesMax: Int
   }
@@ -30,6 +31,7 @@ final class ArchiveLane: @unchecked Sendable {
   /// What the lane knows after a job.
   struct Report {
     let points: [ClosedRange<LogIndex>]
+    let listedAt: Duration
     /// A condition that needs an operator, but does not stop the uploads.
     let problem: String?
     /// The first entry of a gap that the log can still fill.
@@ -65,6 +67,7 @@ final class ArchiveLane: @unchecked Sendable {
   private let batchCache = BatchIndexCache(bytesMax: 0)
   /// The latest listing with this node's later changes. It is `nil` until a listing succeeds.
   private var writer: ArchiveWriter!
+  private var listedAt = Duration.zero
   /// The planned base, which stays open because the node may replace it before its upload.
   private var planned: (base: ArchiveObject, SnapshotContent?)?
   private var pruning = Result<Bool, any Error>.success(false)
@@ -81,7 +84,7 @@ final class ArchiveLane: @unchecked Sendable {
     var problem = writer.fork?.message ?? writer.corruption.map { "\($0); delete that file" }
     if case .failure(let error) = pruning { problem = problem ?? "cannot prune: \(error)" }
     return Report(
-      points: writer.catalog.restorePoints, problem: problem,
+      points: writer.catalog.restorePoints, listedAt: listedAt, problem: problem,
       firstInGap: writer.fillableGaps.first?.lowerBound,
       isForked: writer.fork != nil,
       hasExpiredObjects: (try? pruning.get()) == true, base: writer.catalog.newestBase)
@@ -95,7 +98,7 @@ final class ArchiveLane: @unchecked Sendable {
   func begin(_ log: Source, lists: Bool) throws {
     planned = nil
     if lists {
-      (writer, pruning) = (nil, .success(false))
+      (writer, pruning, listedAt) = (nil, .success(false), log.now)
       writer = try ArchiveWriter(Archive(store: store), group: group, isCluster: true)
     } else {
       try writer.checkNewestObjects()

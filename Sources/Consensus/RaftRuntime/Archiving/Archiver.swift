@@ -63,6 +63,9 @@ final class Archiver: @unchecked Sendable {
   private var expected: (index: LogIndex, deadline: Duration)?
   /// The first entry of a gap that this follower can fill, and how long it leaves that to the leader.
   private var gap: (index: LogIndex, deadline: Duration)?
+  /// The restore point before the last gap, and when a listing can confirm that gap. A listing may
+  /// miss a recent object, after which the log would have continued the archive.
+  private var doubt: (index: LogIndex, deadline: Duration?)?
 
   /// When `handOver` found no gap that this node could fill.
   private var gaplessTime: Duration?
@@ -150,8 +153,12 @@ final class Archiver: @unchecked Sendable {
     let hasWork =
       status.lagEntries > 0 || status.error != nil || member.node.holdsEndedSegment
       || report?.hasExpiredObjects == true || report?.firstInGap != nil
-    let next = member.node.roleKind == .leader ? listing?.expiry : expected?.deadline
+    let next = member.node.roleKind == .leader ? nextListing : expected?.deadline
     return max(retryTime, hasWork ? .zero : next ?? .zero)
+  }
+
+  private var nextListing: Duration {
+    listing.map { min($0.expiry, doubt?.deadline ?? $0.expiry) } ?? .zero
   }
 
   private func updateLag(_ member: OpenMember) {
@@ -163,7 +170,7 @@ final class Archiver: @unchecked Sendable {
 
   private func startIfDue(_ member: OpenMember) {
     guard !isBusy, host.now >= retryTime else { return }
-    let mustList = listing.map { $0.term != member.node.term || $0.expiry <= host.now } ?? true
+    let mustList = listing?.term != member.node.term || nextListing <= host.now
     if let shutdown {
       if member.node.applied >= shutdown.index { beginRound(member, lists: listing == nil) }
     } else if member.node.roleKind != .leader {
@@ -204,7 +211,7 @@ final class Archiver: @unchecked Sendable {
     return ArchiveLane.Source(
       firstIndex: afterLoss ?? member.node.firstIndex, committed: committed,
       epochs: applier.epochs.prefix(through: committed), snapshot: member.node.snapshotName,
-      time: member.clock.time(at: host.now),
+      time: member.clock.time(at: host.now), now: host.now,
       entryBytesMax: member.node.budget.restoredEntryBytesMax)
   }
 
@@ -326,17 +333,27 @@ final class Archiver: @unchecked Sendable {
     var first = min(archived + 1, firstInGap ?? .max)
     // After an overrun, hold the entries of the next base, or a slow store would never get one.
     if first < member.node.firstIndex { first = max(first, nextUpload) }
-    let hasGap = status.gapCount > 0 || archived + 1 < member.node.firstIndex
-    if hasGap, keepsLogForLeavingMember(member) { first = min(first, member.node.firstIndex) }
+    let lacksBase = archived + 1 < member.node.firstIndex
+    let beforeGap = lacksBase ? archived : report.points.dropLast().last?.upperBound
+    if lacksBase || beforeGap != doubt?.index {
+      doubt = beforeGap.map { ($0, host.now + Self.uploadAllowance) }
+    } else if let deadline = doubt?.deadline, report.listedAt >= deadline {
+      doubt?.deadline = nil
+    }
+    // This yields early, because an overrun ends the entire hold.
+    if let doubt, doubt.deadline != nil || hasLeavingMember(member),
+      member.node.unarchivedBytes <= options.unarchivedBytesMax / 2, !member.node.isLowOnSpace
+    {
+      first = min(first, member.node.firstIndex)
+    }
     if exchange(&member.archiveHold.firstIndex, with: first) < first { context.step(.unpinned) }
   }
 
   /// A member that leaves a hosted group must not need a snapshot, which would replace the entries
-  /// that only it can archive. This yields early, because an overrun ends the entire hold.
-  private func keepsLogForLeavingMember(_ member: OpenMember) -> Bool {
+  /// that only it can archive.
+  private func hasLeavingMember(_ member: OpenMember) -> Bool {
     guard let hosts = (host as? any SharedHost)?.plan.hosts else { return false }
     return member.node.status.members.contains { !hosts.contains($0.id) }
-      && member.node.unarchivedBytes <= options.unarchivedBytesMax / 2 && !member.node.isLowOnSpace
   }
 
   private func succeed() {
