@@ -68,6 +68,8 @@ package struct SpaceBudget: Sendable {
   package struct Usage: Sendable {
     /// The limit for the log, and the limit for the log and the snapshots together.
     package var quota: Int?, capacity: Int?
+    /// The last measurement of `capacity`, which a failed write does not lower.
+    package var measuredCapacity = 0
     /// See `SpaceBudget.overdraftBytesMax`.
     package var overdraftBytes = 0
     /// The size of the files that do not grow with the log.
@@ -110,8 +112,6 @@ package struct SpaceBudget: Sendable {
   package let thresholdBytes: Int
   /// Whether a snapshot must free space, or show how much is needed, before it is due.
   package let needsSnapshot: Bool
-  /// Whether nothing can be reclaimed because of a `SnapshotFailure.other`.
-  package let isSnapshotBlocked: Bool
   /// How far the log must be allowed to exceed a lowered quota, so that the cleaner can shrink it.
   package let overdraftBytesMax: Int
   /// Whether deliveries or cleaning have no room without such an overdraft.
@@ -199,8 +199,11 @@ package struct SpaceBudget: Sendable {
     // Without a cleaner there is no overdraft, and only a deletion helps a log above its quota.
     report.unusedBytes =
       min(disk - log - newest, cleans ? quotaFree : .max) + excess - min(step, usage.stepBytesMin)
-    isSnapshotBlocked = isAutomatic && usage.hasNewState && usage.snapshotFailure == .other
-    if isSnapshotBlocked { report.keepRoomToResume() }
+    // If a snapshot clearly fits, its failure has another cause, whatever the error says.
+    let hasRoom = usage.measuredCapacity - log + excess - newest - next >= 2 * diskStep
+    report.isBlocked =
+      isAutomatic && usage.hasNewState
+      && (usage.snapshotFailure == .other || usage.snapshotFailure == .noSpace && hasRoom)
     let copies = usage.hasCleaner ? 3 : 2
     report.copies = isAutomatic && diskFree - line < copies * (quotaFree - line) ? copies : 1
     self.report = report

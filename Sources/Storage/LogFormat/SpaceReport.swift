@@ -55,6 +55,8 @@ public struct SpaceReport: Hashable, Sendable {
   package var isFull = false
   /// Whether the promise depends on the leader's cleaner.
   package var needsCleaning = false
+  /// Whether nothing can be reclaimed until a fault is gone, for which the member keeps its space.
+  package var isBlocked = false
   /// How many times new data counts: once under a quota, twice for two snapshots on a disk, and three
   /// times if its entry also stays until the cleaner has moved the earlier records.
   package var copies = 1
@@ -82,24 +84,9 @@ public struct SpaceReport: Hashable, Sendable {
     max(freeBytes, promisedBytes) - SpaceUse.deletion.reservedBytes(step: stepBytes)
   }
 
-  /// Takes back what a cleaner that cannot read its records has promised. Deleting those records is
-  /// the remedy, so no deletion may take the space that the cleaner needs afterwards.
-  package mutating func assumeCleanerIsBlocked(for use: SpaceUse) {
-    guard needsCleaning else { return }
-    promisedBytes = freeBytes
-    if use == .deletion { keepRoomToResume() }
-  }
-
-  /// Keeps the last deletions out of the space that blocked snapshots and cleaning will need.
-  mutating func keepRoomToResume() {
-    // The cleaner can fill a segment before it frees one, and must still have room to continue.
-    unusedBytes = min(unusedBytes, max(freeBytes - 15 * stepBytes / 4, 0))
-  }
-
-  /// Lends deletions half of the space for a reset. A leader does so at the start of its term, so a
-  /// restart helps if useless deletions have filled a log that the cleaner cannot shrink.
-  package mutating func allowFinalDeletions(_ use: SpaceUse) {
-    if use == .deletion { unusedBytes += Self.resetBytes / 2 }
+  /// Takes back what a cleaner that cannot read its records has promised.
+  package mutating func assumeCleanerIsBlocked() {
+    if needsCleaning { (promisedBytes, isBlocked) = (freeBytes, true) }
   }
 
   /// Returns the most that entries of `bytes` take from `freeBytes`, if they also add `stateBytes`.
@@ -116,8 +103,13 @@ public struct SpaceReport: Hashable, Sendable {
   /// Decides on a request, after requests that cost `pendingBytes` and are not in the report.
   ///
   /// A request of up to `batchBytesMax` may be several that were merged, so it is never too large.
+  /// Deletions merge only up to a quarter of that.
+  ///
+  /// `mayBorrow` lends deletions half of the space for a reset. A leader does so at the start of its
+  /// term, so a restart helps if useless deletions have filled a log that the cleaner cannot shrink.
   package func admission(
-    of use: SpaceUse, bytes: Int, stateBytes: Int = 0, pendingBytes: Int = 0, batchBytesMax: Int = 0
+    of use: SpaceUse, bytes: Int, stateBytes: Int = 0, pendingBytes: Int = 0,
+    batchBytesMax: Int = 0, mayBorrow: Bool = false
   ) -> Admission {
     let reserved = use.reservedBytes(step: stepBytes)
     let (room, promised) = (freeBytes - reserved, max(freeBytes, promisedBytes) - reserved)
@@ -139,12 +131,15 @@ public struct SpaceReport: Hashable, Sendable {
         if use == .reset, pendingBytes + cost <= unusedBytes + Self.resetBytes {
           return .lastResort
         }
-        // Even below the floor, deletions must not outrun the reclamation of their own entries.
-        if use == .deletion, promisedBytes > 0, freeBytes - pendingBytes < promisedBytes {
-          return .wait
-        }
+        guard use == .deletion else { return .full }
+        // A deletion helps only through reclamation, so it must neither starve nor outrun that.
+        if promisedBytes > 2 * stepBytes, bytes > limit / 3 { return .tooLarge(limit: limit / 3) }
+        if promisedBytes > 0, freeBytes - pendingBytes < promisedBytes { return .wait }
+        // The cleaner can fill a segment before it frees one, and must still have room to continue.
+        let spare = min(unusedBytes, isBlocked ? max(freeBytes - 15 * stepBytes / 4, 0) : .max)
         // A large deletion may be useless, so it must leave room for smaller ones.
-        return use == .deletion && pendingBytes + 4 * cost <= unusedBytes ? .lastResort : .full
+        let loan = mayBorrow ? Self.resetBytes / 2 : 0
+        return pendingBytes + 4 * cost <= spare + loan ? .lastResort : .full
       }
       if cost > promised, bytes > limit { return .tooLarge(limit: limit) }
       // Moved records can grow, so a cleaner that is behind keeps the space below the deliveries.

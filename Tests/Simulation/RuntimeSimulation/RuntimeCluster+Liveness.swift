@@ -25,8 +25,11 @@ extension RuntimeCluster {
   }
 
   func waitForTasks() throws {
-    try advance(to: nodes.now + Self.livenessTimeout) {
-      unfinishedTasks.isEmpty && nodes.nodes.allSatisfy(nodes.isUp)
+    taskAllowance = Self.livenessTimeout
+    while case let time = exchange(&taskAllowance, with: .zero), time > .zero {
+      try advance(to: nodes.now + time) {
+        unfinishedTasks.isEmpty && nodes.nodes.allSatisfy(nodes.isUp)
+      }
     }
     guard !unfinishedTasks.isEmpty else { return }
     oracle.recordViolation("requests never completed: \(unfinishedTasks.joined(separator: ", "))")

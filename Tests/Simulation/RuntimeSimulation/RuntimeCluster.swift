@@ -20,6 +20,8 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   var clientTargets: [NodeID]?
   /// The number of crashes that `advance` has yet to cause.
   private var pendingCrashes = 0
+  /// A task adds the duration of its own faults to the time for which `waitForTasks` waits.
+  var taskAllowance = Duration.zero
   private var restartTimes: [NodeID: Duration] = [:]
   private var random: SplitMix64
 

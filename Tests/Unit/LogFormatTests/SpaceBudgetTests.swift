@@ -188,10 +188,26 @@ import Testing
     var report = budget(live: log(live: 54, garbage: 6)) {
       $0.overheadBytes = Int((used - 60) * Double(Self.step))
     }.report
-    report.assumeCleanerIsBlocked(for: .deletion)
+    report.assumeCleanerIsBlocked()
     #expect(report.admission(of: .deletion, bytes: 100) == expected)
-    report.allowFinalDeletions(.deletion)
-    #expect(report.admission(of: .deletion, bytes: 100) == .lastResort)
+    #expect(report.admission(of: .deletion, bytes: 100, mayBorrow: true) == .lastResort)
+  }
+
+  @Test(arguments: [(64, SpaceReport.Admission.full), (62, .lastResort)])
+  func snapshotKeepsItsSpaceIfItFitsByMeasurement(steps: Int, expected: SpaceReport.Admission) {
+    let report = budget(released: 61, isQuota: false) {
+      ($0.snapshotFailure, $0.measuredCapacity) = (.noSpace, steps * Self.step)
+    }.report
+    #expect(report.admission(of: .deletion, bytes: 100) == expected)
+  }
+
+  @Test func deletionBelowTheFloorLeavesRoomForTheCleaner() {
+    let report = budget(live: log(live: 51), isQuota: false) {
+      ($0.snapshotBytes, $0.nextSnapshotBytes) = (5 * Self.step, 5 * Self.step)
+    }.report
+    #expect(report.admission(of: .deletion, bytes: Self.step / 4) == .lastResort)
+    #expect(
+      report.admission(of: .deletion, bytes: Self.step / 2) == .tooLarge(limit: Self.step / 3))
   }
 
   @Test(arguments: [(56, 1, false), (56, 50, true), (50, 50, false)])

@@ -239,7 +239,7 @@ extension RaftCore {
   package var isFullUntilCleanerResumes: Bool {
     guard server.isCleanerBlocked else { return false }
     var report = server.space
-    report.assumeCleanerIsBlocked(for: .growth)
+    report.assumeCleanerIsBlocked()
     return report.admission(of: .growth, bytes: report.stepBytes) == .full
   }
 

@@ -12,13 +12,11 @@ extension Leader {
     func admission(by ledger: SpaceLedger) -> Admission? {
       var report = ledger.report
       guard report.isLimited || report.isFull else { return .accept }
-      if server.isCleanerBlocked { report.assumeCleanerIsBlocked(for: proposal.spaceUse) }
-      if proposal.fence == nil, space.clientProposalCount < 8 {
-        report.allowFinalDeletions(proposal.spaceUse)
-      }
+      if server.isCleanerBlocked { report.assumeCleanerIsBlocked() }
       let result = report.admission(
         of: proposal.spaceUse, bytes: proposal.bytes, stateBytes: proposal.stateBytes,
-        pendingBytes: ledger.pendingBytes, batchBytesMax: server.options.proposalBatchBytesMax)
+        pendingBytes: ledger.pendingBytes, batchBytesMax: server.options.proposalBatchBytesMax,
+        mayBorrow: proposal.fence == nil && space.clientProposalCount < 8)
       // A member does not know its live data until it has applied the log.
       return result == .accept || report.applied >= noopIndex ? result : nil
     }

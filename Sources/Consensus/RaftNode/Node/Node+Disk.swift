@@ -22,7 +22,7 @@ extension Node {
     let purpose = state.snapshotLane.finish(job, succeeded: failure == nil)
     if let error = failure?.error {
       handleSnapshotError(error)
-      snapshotJobFailed(purpose)
+      snapshotJobFailed(purpose, error)
     } else {
       snapshotJobSucceeded(purpose)
     }
@@ -54,12 +54,12 @@ extension Node {
     state.report(.repaired(file: info.name.description))
   }
 
-  private mutating func snapshotJobFailed(_ purpose: SnapshotLane.Purpose) {
+  private mutating func snapshotJobFailed(_ purpose: SnapshotLane.Purpose, _ error: any Error) {
     switch purpose {
     case .cleanup: break
     case .discardLocalSnapshot: state.snapshots.didDiscard()
     case .writeChunk(let uid, _), .stageSegment(let uid): failTransfer(uid)
-    case .stageSnapshot(let staged), .publish(let staged): discard(staged)
+    case .stageSnapshot(let staged), .publish(let staged): discard(staged, after: error)
     }
   }
 
@@ -82,17 +82,20 @@ extension Node {
     switch result {
     case .success(let bytes): state.snapshots.stage(uid, bytes: bytes, on: &state.snapshotLane)
     case .failure(let error):
-      space.lacksRoomForSnapshot = (error as? StorageError)?.isOutOfSpace == true
-      schedule.didFail(space.lacksRoomForSnapshot ? .noSpace : .other, at: now)
       handleSnapshotError(error)
-      state.snapshots.discard(uid, on: &state.snapshotLane)
+      discardLocalSnapshot(uid, after: error)
     }
+  }
+
+  private mutating func discardLocalSnapshot(_ uid: UID, after error: (any Error)?) {
+    space.lacksRoomForSnapshot = (error as? StorageError)?.isOutOfSpace == true
+    schedule.didFail(space.lacksRoomForSnapshot ? .noSpace : .other, at: now)
+    state.snapshots.discard(uid, on: &state.snapshotLane)
   }
 
   mutating func snapshotVerified(_ uid: UID, isValid result: Bool?) {
     let isValid = result == true
     if !isValid {
-      schedule.didFail(.other, at: now)
       let problem = result == nil ? "could not be read" : "failed verification"
       state.report(.snapshotFailed("the snapshot file \(problem) after it was written"))
     }
@@ -102,9 +105,9 @@ extension Node {
     if !isValid { discard(staged) }
   }
 
-  private mutating func discard(_ staged: StagedSnapshot) {
+  private mutating func discard(_ staged: StagedSnapshot, after error: (any Error)? = nil) {
     switch staged.origin {
-    case .local: state.snapshots.discard(staged.info.uid, on: &state.snapshotLane)
+    case .local: discardLocalSnapshot(staged.info.uid, after: error)
     case .received: failTransfer(staged.info.uid)
     }
   }

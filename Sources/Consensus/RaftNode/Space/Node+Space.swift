@@ -211,7 +211,7 @@ extension Node {
   mutating func measureSpace() -> SpaceBudget.Usage {
     var usage = SpaceBudget.Usage()
     (usage.quota, usage.capacity) = (engine.options.bytesMax, space.capacity)
-    usage.overheadBytes = engine.overheadBytes
+    (usage.overheadBytes, usage.measuredCapacity) = (engine.overheadBytes, space.measuredCapacity)
     usage.stepBytesMin = min(engine.options.initialSegmentBytes, engine.options.segmentBytes)
     usage.segments = measureSegments()
     (usage.snapshotBytes, usage.nextSnapshotBytes) = (newestSnapshotBytes, nextSnapshotBytes)
@@ -287,7 +287,7 @@ extension Node {
       let message =
         "the live data takes \(budget.liveBytes) bytes, and the threshold of a \(limit) with "
         + "\(budget.capacity) bytes is \(budget.thresholdBytes); "
-        + (budget.isSnapshotBlocked ? "fix the failing snapshots" : "delete data") + " or \(remedy)"
+        + (report.isBlocked ? "fix the failing snapshots" : "delete data") + " or \(remedy)"
       state.report(.diskFull(LogError(code, message)))
     }
     step(.space(report))

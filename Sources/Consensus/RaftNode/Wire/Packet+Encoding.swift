@@ -218,7 +218,8 @@ extension ByteWriter {
         u64(UInt64(truncatingIfNeeded: bytes))
       }
       u64(space.applied)
-      for flag in [space.isFull, space.needsCleaning] { u8(flag ? 1 : 0) }
+      u8(space.isFull ? 1 : 0)
+      u8((space.needsCleaning ? 1 : 0) | (space.isBlocked ? 2 : 0))
       u8(UInt8(space.copies - 1))
     }
     u8(reply.timing == nil ? 0 : 1)

@@ -113,9 +113,12 @@ struct PacketReader: ~Escapable {
       space.cleanerBytes = try size(in: 0...SpaceBudget.unlimited)
       space.stepBytes = try size(in: 0...space.stepBytes)
       (space.applied, space.isFull) = (try reader.counter(), try flag())
-      (space.needsCleaning, space.copies) = (try flag(), Int(try reader.u8()) + 1)
-      guard space.copies <= 3 else {
-        throw FormatError(.outOfRange, "a space report has \(space.copies) copies (limit 3)")
+      let flags = try reader.u8()
+      (space.needsCleaning, space.isBlocked) = (flags & 1 != 0, flags & 2 != 0)
+      space.copies = Int(try reader.u8()) + 1
+      guard space.copies <= 3, flags <= 3 else {
+        throw FormatError(
+          .outOfRange, "a space report has \(space.copies) copies and the flags \(flags) (limit 3)")
       }
       reply.space = space
     }

@@ -75,6 +75,7 @@ package final class ProposalQueue: Sendable {
     fileprivate mutating func addIfFits(_ item: inout Item?, bytesMax: Int) {
       guard let new = item.take() else { return }
       // A batch may overdraw its share of the space, which only a quarter of a step can safely do.
+      let bytesMax = options.spaceUse == .deletion ? bytesMax / 4 : bytesMax
       let stateBytes = options.stateBytes + new.options.stateBytes
       if new.options.fence == options.fence, new.options.kind.rawValue == options.kind.rawValue,
         new.options.spaceUse == options.spaceUse, new.options.isSpaceShort == options.isSpaceShort,

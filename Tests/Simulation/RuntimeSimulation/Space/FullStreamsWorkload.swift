@@ -459,6 +459,7 @@ extension RuntimeCluster {
     oracle.note("\(fault) on \(failing)")
     for node in failing { nodes[diskOf: node].faults.append(fault) }
     let end = nodes.now + .seconds(15)
+    taskAllowance += .seconds(35)
     for _ in 0..<100 where nodes.now < end {
       await deleteNothing()
       await tasks.sleep(for: .milliseconds(50))
