@@ -20,7 +20,7 @@ package enum SpaceUse: UInt8, Sendable, CaseIterable {
   func reservedBytes(step: Int) -> Int {
     switch self {
     case .growth, .records: 8 * step
-    // The last request may overdraw its share by two snapshots of a step, and must leave the floor.
+    // The last request may overdraw its share, down to that of the claims.
     case .delivery: 6 * step + step / 4
     case .claim: 5 * step
     case .deletion, .reset: 4 * step
@@ -142,6 +142,11 @@ public struct SpaceReport: Hashable, Sendable {
         return pendingBytes + 4 * cost <= spare + loan ? .lastResort : .full
       }
       if cost > promised, bytes > limit { return .tooLarge(limit: limit) }
+      // The estimates vary by a step, so live data must stay that far above the floor.
+      let overdraft = copies > 1 ? 2 * min(stateBytes, stepBytes + stepBytes / 16) - promised : 0
+      if use == .delivery, reserved - overdraft < SpaceUse.claim.reservedBytes(step: stepBytes) {
+        return .full
+      }
       // Moved records can grow, so a cleaner that is behind keeps the space below the deliveries.
       let slack = needsCleaning ? SpaceUse.delivery.reservedBytes(step: stepBytes) - reserved : 0
       needed = min(cost + slack, promised)

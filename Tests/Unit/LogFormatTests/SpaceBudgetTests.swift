@@ -201,6 +201,13 @@ import Testing
     #expect(report.admission(of: .deletion, bytes: 100) == expected)
   }
 
+  @Test(arguments: [(56, SpaceReport.Admission.accept), (57, .full)])
+  func largeStoredReplyLeavesAStepAboveTheFloor(live: Int, expected: SpaceReport.Admission) {
+    let report = budget(live: log(live: live), isQuota: false).report
+    #expect(report.admission(of: .delivery, bytes: 100, stateBytes: Self.step / 2) == .accept)
+    #expect(report.admission(of: .delivery, bytes: 100, stateBytes: 1088 << 10) == expected)
+  }
+
   @Test func deletionBelowTheFloorLeavesRoomForTheCleaner() {
     let report = budget(live: log(live: 51), isQuota: false) {
       ($0.snapshotBytes, $0.nextSnapshotBytes) = (5 * Self.step, 5 * Self.step)

@@ -36,6 +36,8 @@ extension Leader {
           || isSilenceExcused(peers[i], server))
       let isLimited = space.report.isLimited || peers[i].space.report.isLimited
       let result = isCurrent || !isLimited ? admission(by: peers[i].space) : nil
+      // A member that lacks committed entries must not outvote the one that would store this entry.
+      if result == .lastResort, peers[i].match < server.log.commit { return nil }
       // A wait has no timeout, and a member that needs a snapshot may have no room for it.
       return result == .wait && peers[i].next <= server.log.compacted ? nil : result
     }

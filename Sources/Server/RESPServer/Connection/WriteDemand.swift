@@ -37,8 +37,8 @@ struct WriteDemand {
   private(set) var clears = false
   private var writeCount = 0
 
-  /// The most that a request other than growth may add to a snapshot. `SpaceUse` leaves room for two
-  /// such snapshots between deliveries and deletions. It covers any stored reply.
+  /// The most that a request other than growth may add to a snapshot. `SpaceReport` keeps room for
+  /// two such snapshots above the claims. It covers any stored reply.
   static let snapshotBytesMax = SessionTable<Reply>.replyBytesMax + (64 << 10)
   /// The same between claims and deletions.
   static let claimBytesMax = 64 << 10

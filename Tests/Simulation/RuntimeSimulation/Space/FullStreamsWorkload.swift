@@ -465,7 +465,7 @@ extension RuntimeCluster {
       await tasks.sleep(for: .milliseconds(50))
     }
     for node in failing where random.oneIn(2) { await restartGracefully(node) }
-    for node in failing { nodes[diskOf: node].clearFaults() }
+    for node in failing { nodes[diskOf: node].faults.removeAll() }
     await tasks.sleep(for: .seconds(12))
   }
 
