@@ -200,10 +200,13 @@ package struct SpaceBudget: Sendable {
     report.unusedBytes =
       min(disk - log - newest, cleans ? quotaFree : .max) + excess - min(step, usage.stepBytesMin)
     // If a snapshot clearly fits, its failure has another cause, whatever the error says.
-    let hasRoom = usage.measuredCapacity - log + excess - newest - next >= 2 * diskStep
+    // Far above the floor, deletions are safe even if the measurement is outdated.
+    let measuredFree = usage.measuredCapacity - log - newest - next
+    let keepsRoom =
+      measuredFree + excess >= 2 * diskStep && min(measuredFree - diskExcess, quotaFree) < 6 * step
     report.isBlocked =
       isAutomatic && usage.hasNewState
-      && (usage.snapshotFailure == .other || usage.snapshotFailure == .noSpace && hasRoom)
+      && (usage.snapshotFailure == .other || usage.snapshotFailure == .noSpace && keepsRoom)
     let copies = usage.hasCleaner ? 3 : 2
     report.copies = isAutomatic && diskFree - line < copies * (quotaFree - line) ? copies : 1
     self.report = report

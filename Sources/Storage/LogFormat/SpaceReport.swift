@@ -126,14 +126,17 @@ public struct SpaceReport: Hashable, Sendable {
       if isFull || cost - 2 * min(stateBytes, stepBytes) > promised { return .full }
       needed = min(cost, promised)
     case .cleaning: needed -= cleanerBytes
+    // A deletion helps only through reclamation, so it must leave the room that this still has.
+    case .deletion
+    where bytes > limit / 3 && cost > promised + stepBytes / 2 && promisedBytes > 2 * stepBytes:
+      return .tooLarge(limit: promised > stepBytes ? limit : limit / 3)
     case .delivery, .claim, .deletion, .reset:
       guard promised > 0 else {
         if use == .reset, pendingBytes + cost <= unusedBytes + Self.resetBytes {
           return .lastResort
         }
         guard use == .deletion else { return .full }
-        // A deletion helps only through reclamation, so it must neither starve nor outrun that.
-        if promisedBytes > 2 * stepBytes, bytes > limit / 3 { return .tooLarge(limit: limit / 3) }
+        // Even below the floor, deletions must not outrun the reclamation of their own entries.
         if promisedBytes > 0, freeBytes - pendingBytes < promisedBytes { return .wait }
         // The cleaner can fill a segment before it frees one, and must still have room to continue.
         let spare = min(unusedBytes, isBlocked ? max(freeBytes - 15 * stepBytes / 4, 0) : .max)

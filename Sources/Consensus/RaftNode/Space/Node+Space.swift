@@ -23,7 +23,7 @@ struct SpaceState {
   /// The snapshot that a leader has last tried to send, until the node has applied its entries. The
   /// files that can yield to it must not return between two attempts.
   fileprivate var incomingSnapshot: (index: LogIndex, bytes: Int) = (0, 0)
-  /// Whether a snapshot has run out of space, and no measurement since has shown room for one.
+  /// Whether a snapshot has run out of space, and no measurement has shown room for one.
   var lacksRoomForSnapshot = false
   /// Whether the writes that are being retried failed on the disk, or at a limit that will not move.
   var hasWriteFailed = false
@@ -329,13 +329,15 @@ extension Node {
     // Nothing paces a follower outside of the quorum, so half a step also stays free for a repack.
     let slack = (core.roleKind == .leader ? min(step, usage.stepBytesMin) : step) / 2
     let reserved = usage.snapshotBytes + (usage.nextSnapshotBytes ?? 0) + slack
-    if engine.diskBytes + reserved <= usage.capacity ?? .max { space.lacksRoomForSnapshot = false }
-    let isBlocked =
+    if engine.diskBytes + reserved <= space.measuredCapacity { space.lacksRoomForSnapshot = false }
+    let isStuck =
       usage.snapshotFailure == .noSpace && space.lacksRoomForSnapshot
       || diskFull != nil && !isReclaiming
     // Only a later entry can help then. Space that has not been measured yet is for the snapshot.
+    // If its snapshots fail for another reason, a follower also keeps room for a restart.
+    let restart = budget.report.isBlocked && core.roleKind != .leader ? 2 * step : 0
     let disk = usage.capacity.map {
-      min($0, SpaceBudget.unlimited) - (isBlocked ? usage.snapshotBytes - step : reserved)
+      min($0, SpaceBudget.unlimited) - (isStuck ? usage.snapshotBytes - step : reserved + restart)
     }
     let quota = usage.quota ?? .max
     // A follower must store the retained entries that others have admitted, or it never sees their

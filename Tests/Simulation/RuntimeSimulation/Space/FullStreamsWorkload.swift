@@ -332,7 +332,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       if replySessions.isEmpty, random.oneIn(6) {
         let command = ["DEL", random.text(bytes: 20_000)]
         await cluster.whileSnapshotFilesFail(on: members, &random) {
-          await send([command], to: node, mayBeFull: true)
+          await self.send([command], to: node, mayBeFull: true)
         }
       }
       if (try? held?.elements.count) == 1, !disks.isQuota, random.oneIn(4) {
@@ -450,7 +450,8 @@ extension RuntimeCluster {
 
   /// Repeats a useless deletion while some members cannot write snapshots, and may restart those.
   func whileSnapshotFilesFail(
-    on members: [NodeID], _ random: inout SplitMix64, deleteNothing: () async -> Void
+    on members: [NodeID], _ random: inout SplitMix64,
+    deleteNothing: @escaping @Sendable () async -> Void
   ) async {
     let failing = random.pick([members, members.filter { $0 != lastLeader }, [members[0]]])
     let fault = SimulatedFault.uncreatable(
@@ -458,12 +459,15 @@ extension RuntimeCluster {
       errno: random.pick([Errno.noSpace, .ioError]).rawValue)
     oracle.note("\(fault) on \(failing)")
     for node in failing { nodes[diskOf: node].faults.append(fault) }
-    let end = nodes.now + .seconds(15)
-    taskAllowance += .seconds(35)
-    for _ in 0..<100 where nodes.now < end {
-      await deleteNothing()
-      await tasks.sleep(for: .milliseconds(50))
+    let end = nodes.now + .seconds(6)
+    taskAllowance += .seconds(25)
+    startTask("deletions while snapshots fail") { [self] in
+      while nodes.now < end {
+        await deleteNothing()
+        await tasks.sleep(for: .milliseconds(50))
+      }
     }
+    await tasks.sleep(for: .seconds(8))
     for node in failing where random.oneIn(2) { await restartGracefully(node) }
     for node in failing { nodes[diskOf: node].faults.removeAll() }
     await tasks.sleep(for: .seconds(12))
