@@ -1,5 +1,6 @@
 import LogArchive
 import LogFormat
+import LogRecovery
 import Raft
 import RaftLog
 import RaftLogTesting
@@ -20,6 +21,8 @@ extension GroupRun {
     let (group, platform) = (self[placement.group], hosts.platform(of: id))
     guard placement.isSettled, placement.members.count > 2, hosts.isUp(id), !group.hasLostReplica,
       let disk = platform.disks["\(platform.path)/\(placement.group)"],
+      // A replica that has yet to join cannot repair itself. `loseReplica` covers its remedy.
+      disk.state.entries[DirectoryEvidence.FileNames.bootstrap] == nil,
       let (file, inode) = disk.state.entries.sorted(by: <).randomElement(using: &random),
       case let stored = disk.state.inodes[inode], stored.content == stored.durable,
       let offset = stored.content.indices.filter({ stored.content[$0] != 0 })
