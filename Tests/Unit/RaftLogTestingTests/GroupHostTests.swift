@@ -223,9 +223,23 @@ import Testing
       try await hosts.sleep(for: .seconds(60))
       #expect(try await hosts[2].placement(of: "a").leaving == [1])
       hosts.kill(1)
+      try await hosts.sleep(for: .seconds(10))
+      try hosts.restart(1)
+      try await hosts.sleep(for: .seconds(60))
+      hosts.kill(1)
       try await hosts.sleep(for: .seconds(290))
       #expect(try await hosts[2].placement(of: "a").leaving == [1])
       try await move
+    }
+  }
+
+  @Test func drainWaitsForAGroupThatWasCreatedWithoutTheHost() async throws {
+    try await withHosts(4, members: [1]) { hosts in
+      hosts.kill(3)
+      try await hosts[1].create("b", members: [1, 2, 3]).append([1])
+      hosts.platform(of: 4).stalls["b"] = [.writer: hosts.world.now + 5_000_000_000]
+      try await hosts[1].drainHost(3, to: 4)
+      #expect(try await hosts[1].placement(of: "b").isSettled)
     }
   }
 

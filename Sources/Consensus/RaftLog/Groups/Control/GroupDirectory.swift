@@ -138,6 +138,11 @@ struct GroupDirectory: Codable, Sendable {
     case _ where record.isDeleted: throw .unknownGroup(record.name)
     case .place(let members):
       try requireUsable(members.filter { !record.hosts.contains($0) })
+      for host in record.hosts
+      where !members.contains(host) && record.vacated?.contains(host) != true {
+        guard record.groupID == nil || record.incarnation(on: host) == nil else { continue }
+        record.vacated = (record.vacated ?? []) + [host]
+      }
       record.hosts = members
     case .move(let old, let new):
       guard record.hosts.contains(old) != record.hosts.contains(new),

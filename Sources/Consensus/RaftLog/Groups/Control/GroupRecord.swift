@@ -38,7 +38,14 @@ struct GroupRecord: Codable, Equatable, Sendable {
   /// Counts the changes of `hosts`, so that a late command has no effect.
   var revision = 0
   /// Whether the group's voters are exactly `replicas`, on exactly `hosts`.
-  var isSettled = false { didSet { (prepared, archivedIndex) = (nil, nil) } }
+  var isSettled = false {
+    didSet {
+      (prepared, archivedIndex) = (nil, nil)
+      if isSettled { vacated = nil }
+    }
+  }
+  /// The hosts that have left `hosts` without ever having a replica, until the group settles.
+  var vacated: [NodeID]?
   /// The hosts that are ready for the removal of voters, since `hosts` or `replicas` last changed.
   var prepared: [NodeID]?
   /// The last restore point when the leader asked for that, or 0 without an archive.

@@ -225,8 +225,10 @@ extension HostRuntime {
       if directory.hosts.contains(where: { $0.id == host && !$0.isDraining }) {
         throw GroupError(.unavailable, "another request has ended the drain of host \(host)")
       }
-      return directory.records.contains { $0 != "" && !$1.isDeleted && $1.involves(host) }
-        ? "" : nil
+      let isMoving = directory.records.contains {
+        $0 != "" && !$1.isDeleted && ($1.involves(host) || $1.vacated?.contains(host) == true)
+      }
+      return isMoving ? "" : nil
     }
   }
 }

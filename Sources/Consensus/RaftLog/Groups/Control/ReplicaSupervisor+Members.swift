@@ -99,8 +99,15 @@ extension ReplicaSupervisor {
   private func nextStep(from status: Status, _ archive: ArchiveStatus?, to record: GroupRecord)
     -> Step?
   {
-    guard status.configuration.index <= status.commit else { return .wait(for: nil) }
     let (members, isUp) = (status.configuration.configuration, runtime.network.isUp)
+    let responsive = status.peers.filter(\.isResponsive).map(\.id).filter(isUp)
+    // Only an outage that this leader has seen in full counts.
+    if gapWait?.term != status.term || gapWait?.revision != record.revision
+      || record.leaving.contains(where: { responsive.contains($0) && record.awaits($0) })
+    {
+      gapWait = nil
+    }
+    guard status.configuration.index <= status.commit else { return .wait(for: nil) }
     let unwanted = status.members.filter { !record.hosts.contains($0.id) }
     // A host cannot enroll its replica of the directory group, so its heartbeats identify that.
     let lost = status.members.filter {
@@ -123,7 +130,6 @@ extension ReplicaSupervisor {
     guard missing.isEmpty else { return ready.isEmpty ? nil : .wait(for: ready[0]) }
     // Only a leader that stays removes voters, because it knows which entries the archive needs.
     guard record.hosts.contains(localID) else { return .resign }
-    let responsive = status.peers.filter(\.isResponsive).map(\.id).filter(isUp)
     let others = unwanted.map(\.id)
     if let host = others.first(where: { !responsive.contains($0) }) ?? others.first {
       // The voters that leave may have the only copies of the entries before this log.
@@ -141,14 +147,16 @@ extension ReplicaSupervisor {
       }
       // A voter that is only restarting can still fill a gap.
       if archive?.gapCount ?? 0 > 0, others.contains(where: record.awaits) {
-        if gapWait?.revision != record.revision {
-          gapWait = (record.revision, runtime.loop.now + .seconds(300))
+        if gapWait == nil {
+          gapWait = (status.term, record.revision, runtime.loop.now + .seconds(300))
           runtime.loop.execute(after: .seconds(301)) { [weak self] in self?.signal() }
           runtime.logger(for: group).warning(
             "move waits up to 5 minutes for an old member to fill a gap in the archive",
             metadata: ["members": "\(others.filter(record.awaits))"])
         }
-        if runtime.loop.now < gapWait!.end { return nil }
+        // A host's link comes up before its replica responds.
+        let isReturning = others.contains { isUp($0) && record.awaits($0) }
+        if runtime.loop.now < gapWait!.end { return isReturning ? .wait(for: nil) : nil }
       }
       return .change(.remove(host))
     }

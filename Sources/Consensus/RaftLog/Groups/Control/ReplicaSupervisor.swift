@@ -45,7 +45,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
   /// Whether the log is empty, so that its node must wait for the record.
   private var needsOrigin = false
   /// How long the move with this revision waits for old members that are down.
-  var gapWait: (revision: Int, end: Duration)?
+  var gapWait: (term: Term, revision: Int, end: Duration)?
   private var hasReportedStart = false
   private var isDeleting = false
   /// When each host that has failed to take over may be asked again.
