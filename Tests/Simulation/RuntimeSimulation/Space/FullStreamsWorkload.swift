@@ -52,7 +52,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   private var kept: [StreamID: UInt64] = [:]
   private var stringCount = 0
   private var replySessions: [String] = []
-  private var mayBeFull = true
+  private var mayBeFull = true, hasSlowSnapshots = false
   /// What the nodes add to their quota when they start.
   private var extraQuota = 0
   private var random: SplitMix64
@@ -74,6 +74,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   }
 
   func didStart(_ node: Node, on host: SimulatedHost) {
+    if hasSlowSnapshots { delaySnapshots(on: host) }
     var cleaning = CleaningPolicy()
     cleaning.stepBytes = SmallDisks.stepBytes * 15 / 32
     // As in production, the log becomes idle between two steps.
@@ -338,6 +339,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       if (try? held?.elements.count) == 1, !disks.isQuota, random.oneIn(4) {
         await redeliverAfterAddingConsumers(on: node, &random)
       }
+      if !disks.isQuota, random.oneIn(4) { await crashDuringCleaning(members, cluster) }
       // Each of these takes a page between the records that the cleaner moves.
       if random.oneIn(16) {
         await send([["DEL", "other"]], to: node)
@@ -354,6 +356,29 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
         await lowerQuota(of: members, cluster, &random)
       }
     }
+  }
+
+  private func delaySnapshots(on host: SimulatedHost) {
+    host.stall(.capture, until: oracle.world.now + 1_500_000_000)
+  }
+
+  /// Crashes nodes before they can finish the snapshot that frees what the cleaner has moved.
+  private func crashDuringCleaning(_ members: [NodeID], _ cluster: Cluster) async {
+    hasSlowSnapshots = true
+    for node in members { delaySnapshots(on: cluster.nodes.host(of: node)) }
+    cluster.taskAllowance += .seconds(20)
+    let command = ["DEL", random.text(bytes: 38_000)]
+    cluster.startTask("deletions during crashes") { [self] in
+      while hasSlowSnapshots {
+        await send([command], to: members[0])
+        await cluster.tasks.sleep(for: .milliseconds(20))
+      }
+    }
+    await cluster.tasks.sleep(for: .seconds(1))
+    await cluster.crashRepeatedly()
+    hasSlowSnapshots = false
+    await cluster.tasks.sleep(for: .seconds(2))
+    for _ in 0..<20 where oracle.isPassing { await send([command], to: members[0]) }
   }
 
   /// Restarts the nodes while their previous snapshot is much larger than the newest.
