@@ -186,7 +186,9 @@ package struct SpaceBudget: Sendable {
     // Only moving the records shows whether the estimate of their size is too high.
     let needsCleaning = withoutCleaning < goal || isFull && possibleGain > 0
     // Each round of cleaning costs a snapshot, so let the cleaner use most of the free space first.
-    let isCleaning = needsCleaning && free > 7 * step / 2
+    // It goes below the floor only to free one segment, because a restart needs room there too.
+    let isAboveFloor = free > SpaceUse.deletion.reservedBytes(step: step)
+    let isCleaning = needsCleaning && isAboveFloor
     needsSnapshot =
       isAutomatic && usage.hasNewState
       && (free < goal && snapshotGain >= step / 8 && !isCleaning
@@ -196,6 +198,7 @@ package struct SpaceBudget: Sendable {
     (report.freeBytes, report.promisedBytes, report.stepBytes) = (free, goal - step / 4, step)
     (report.isFull, report.needsCleaning) = (isFull, needsCleaning)
     report.cleanerBytes = cleanerBytes
+    report.awaitsSnapshot = needsSnapshot && !isAboveFloor && released >= step / 8
     // Without a cleaner there is no overdraft, and only a deletion helps a log above its quota.
     report.unusedBytes =
       min(disk - log - newest, cleans ? quotaFree : .max) + excess - min(step, usage.stepBytesMin)

@@ -57,6 +57,8 @@ public struct SpaceReport: Hashable, Sendable {
   package var needsCleaning = false
   /// Whether nothing can be reclaimed until a fault is gone, for which the member keeps its space.
   package var isBlocked = false
+  /// Whether the cleaner must let a snapshot free space before it takes more.
+  package var awaitsSnapshot = false
   /// How many times new data counts: once under a quota, twice for two snapshots on a disk, and three
   /// times if its entry also stays until the cleaner has moved the earlier records.
   package var copies = 1
@@ -125,6 +127,7 @@ public struct SpaceReport: Hashable, Sendable {
       // `stateBytes` is only a bound, so one request at a time may risk the share of deliveries.
       if isFull || cost - 2 * min(stateBytes, stepBytes) > promised { return .full }
       needed = min(cost, promised)
+    case .cleaning where awaitsSnapshot: return .wait
     case .cleaning: needed -= cleanerBytes
     // A deletion helps only through reclamation, so it must leave the room that this still has.
     case .deletion

@@ -208,6 +208,14 @@ import Testing
     #expect(report.admission(of: .delivery, bytes: 100, stateBytes: 1088 << 10) == expected)
   }
 
+  @Test(arguments: [(5, 4, SpaceReport.Admission.accept), (7, 4, .wait), (11, 0, .accept)])
+  func cleanerWaitsBelowTheFloorForASnapshot(
+    garbage: Int, released: Int, expected: SpaceReport.Admission
+  ) {
+    let report = budget(live: log(live: 50, garbage: garbage), released: released).report
+    #expect(report.admission(of: .cleaning, bytes: Self.step / 2) == expected)
+  }
+
   @Test func deletionBelowTheFloorLeavesRoomForTheCleaner() {
     let report = budget(live: log(live: 51), isQuota: false) {
       ($0.snapshotBytes, $0.nextSnapshotBytes) = (5 * Self.step, 5 * Self.step)

@@ -18,7 +18,8 @@ extension Leader {
         pendingBytes: ledger.pendingBytes, batchBytesMax: server.options.proposalBatchBytesMax,
         mayBorrow: proposal.fence == nil && space.clientProposalCount < 8)
       // A member does not know its live data until it has applied the log.
-      return result == .accept || report.applied >= noopIndex ? result : nil
+      let hasRoom = result == .accept && proposal.spaceUse != .cleaning
+      return hasRoom || report.applied >= noopIndex ? result : nil
     }
     guard let own = admission(by: space) else {
       return server.hasSpace ? .leaderNotReady : .noSpace

@@ -219,7 +219,7 @@ extension ByteWriter {
       }
       u64(space.applied)
       u8(space.isFull ? 1 : 0)
-      u8((space.needsCleaning ? 1 : 0) | (space.isBlocked ? 2 : 0))
+      u8((space.needsCleaning ? 1 : 0) | (space.isBlocked ? 2 : 0) | (space.awaitsSnapshot ? 4 : 0))
       u8(UInt8(space.copies - 1))
     }
     u8(reply.timing == nil ? 0 : 1)

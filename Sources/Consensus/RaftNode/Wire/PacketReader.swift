@@ -115,10 +115,11 @@ struct PacketReader: ~Escapable {
       (space.applied, space.isFull) = (try reader.counter(), try flag())
       let flags = try reader.u8()
       (space.needsCleaning, space.isBlocked) = (flags & 1 != 0, flags & 2 != 0)
-      space.copies = Int(try reader.u8()) + 1
-      guard space.copies <= 3, flags <= 3 else {
+      (space.awaitsSnapshot, space.copies) = (flags & 4 != 0, Int(try reader.u8()) + 1)
+      guard space.copies <= 3, flags <= 7 else {
         throw FormatError(
-          .outOfRange, "a space report has \(space.copies) copies and the flags \(flags) (limit 3)")
+          .outOfRange,
+          "a space report has \(space.copies) copies (limit 3) and flags \(flags) (limit 7)")
       }
       reply.space = space
     }

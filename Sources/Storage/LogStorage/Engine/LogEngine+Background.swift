@@ -37,14 +37,15 @@ extension LogEngine {
   /// Requests the next segment early, once one sixteenth of the active segment is used.
   mutating func preallocateIfDue() {
     let used = appender.end.offset - Layout.segmentHeader
-    if used * 16 >= appender.record.capacity { requestPreallocation() }
+    // An exemption from the quota is only for a segment that is needed now.
+    guard used * 16 >= appender.record.capacity, allocator.canRequestAhead else { return }
+    allocator.requestAhead(allowance: remainingQuota)
   }
 
   /// Requests the next segment in advance. Does nothing if a segment is already requested or ready,
   /// if preallocation is suspended after a failure, or if the segment would exceed the quota.
   mutating func requestPreallocation() {
-    // Return early to avoid computing `remainingQuota`, which iterates over all segments. This
-    // method is called for most writes.
+    // Return early to avoid computing `remainingQuota`, which iterates over all segments.
     guard allocator.canRequestAhead else { return }
     allocator.requestAhead(allowance: segmentAllowance)
   }
