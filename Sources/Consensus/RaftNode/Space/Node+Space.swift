@@ -334,11 +334,16 @@ extension Node {
       usage.snapshotFailure == .noSpace && space.lacksRoomForSnapshot
       || diskFull != nil && !isReclaiming
     // Only a later entry can help then. Space that has not been measured yet is for the snapshot.
-    // If its snapshots fail for another reason, a follower also keeps room for a restart.
-    let restart = budget.report.isBlocked && core.roleKind != .leader ? 2 * step : 0
     let disk = usage.capacity.map {
-      min($0, SpaceBudget.unlimited) - (isStuck ? usage.snapshotBytes - step : reserved + restart)
+      min($0, SpaceBudget.unlimited) - (isStuck ? usage.snapshotBytes - step : reserved)
     }
+    // Each restart provides a new segment, so close to that limit a follower takes its snapshot first.
+    let mayOweSnapshot =
+      budget.report.awaitsSnapshot || budget.report.isBlocked || applied < recoveredLastIndex
+    let isClose = budget.repackBytesMax + engine.unwrittenBytes < 5 * step / 2
+    let isPaused = core.roleKind == .follower && isClose && mayOweSnapshot && !isStuck
+    state.engine.isPaused = isPaused
+    if isPaused { space.bytesUntilCheck = 0 }
     let quota = usage.quota ?? .max
     // A follower must store the retained entries that others have admitted, or it never sees their
     // deletion. The quota delays it only while it reclaims space.

@@ -51,6 +51,10 @@ extension LogEngine {
   private mutating func job(for item: PendingWrite) -> DiskJob? {
     switch item {
     case .batch, .encoded:
+      guard !isPaused else {
+        failQueuedWrites(LogError(.quotaExceeded, "the log waits for a snapshot to free space"), [])
+        return nil
+      }
       if appender.refusesEntries { return rollJob(requiredBytes: item.batchBytes!) }
       return frameJob(requiredBytes: item.batchBytes!, truncateAfter: nil)
     case .truncate(let index, let isReplacement, let ticket):

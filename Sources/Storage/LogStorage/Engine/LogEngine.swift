@@ -67,6 +67,8 @@ package struct LogEngine: ~Copyable {
   var needsSpaceRelease = false
   /// A limit on `diskBytes` that replaces the quota.
   package var diskBytesMax: Int?
+  /// Whether appends fail as if the quota were exceeded, even if the active segment has room.
+  package var isPaused = false
   var watermarkWriter: WatermarkWriter
 
   // Accepted requests.
