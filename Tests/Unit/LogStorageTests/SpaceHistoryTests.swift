@@ -24,6 +24,7 @@ private final class SpaceHistory {
   /// Some manifests are larger than the reserve, as they are with thousands of segments.
   private let manifestBytes: Int
   private var isEnlarged = false
+  private var capacity: Int?
   private var disk = SimulatedDisk()
   private var fixture: EngineFixture!
   private var now = Duration.zero
@@ -110,8 +111,40 @@ private final class SpaceHistory {
     try checkProgress()
   }
 
+  /// Reopens a small log whose active segment exceeds the quota, and has too little free space beside it.
+  private func inheritLargeSegment(freeSteps: Int) throws {
+    disk = SimulatedDisk()
+    fixture = try EngineFixture(on: disk, seed: 1) {
+      ($0.segmentBytes, $0.initialSegmentBytes) = (64 * Self.step, 64 * Self.step)
+      ($0.reserveBytes, $0.manifestPreallocationBytes) = (2 * Self.step, manifestBytes)
+    }
+    payloads = (0..<3).map { noise[$0 * Self.step..<($0 + 1) * Self.step] }
+    try wait(for: fixture.engine.append(payloads).ticket)
+    while runJob() {}
+    try wait(for: fixture.engine.close())
+    (isEnlarged, capacity) = (false, disk.usedBytes + freeSteps * Self.step)
+    try open()
+  }
+
+  func appendToLargeSegment() throws {
+    try inheritLargeSegment(freeSteps: 20)
+    guard try append(batches: 3) else { throw Violation(description: "appends do not resume") }
+  }
+
+  func crashDuringLargeReplacement() throws {
+    try inheritLargeSegment(freeSteps: 1)
+    try delete(1, atStart: true)
+    _ = try fixture.engine.replace(after: 2, with: [noise])
+    var images: [SimulatedDisk] = []
+    while runJob() { images.append(disk.afterProcessCrash()) }
+    for image in images {
+      disk = image
+      try open()
+    }
+  }
+
   private func open() throws {
-    disk.capacity = isQuota ? nil : limit
+    disk.capacity = capacity ?? (isQuota ? nil : limit)
     fixture = try EngineFixture(on: disk, seed: random.next() / 2) {
       ($0.segmentBytes, $0.initialSegmentBytes) = (64 * Self.step, Self.step)
       ($0.reserveBytes, $0.paddingBytesMax) = (2 * Self.step, 4 * Self.step)
@@ -261,5 +294,12 @@ private final class SpaceHistory {
   @Test(arguments: Array(1...20) + [252, 728, 524, 944, 595, 674, 34, 379, 1806] as [UInt64])
   func fullLogIsNoDeadEnd(seed: UInt64) {
     #expect(throws: Never.self) { try SpaceHistory(seed: seed).run() }
+  }
+
+  @Test(arguments: 4...9 as ClosedRange<UInt64>) func segmentFromALargerDiskIsNoDeadEnd(
+    seed: UInt64
+  ) {
+    #expect(throws: Never.self) { try SpaceHistory(seed: seed).appendToLargeSegment() }
+    #expect(throws: Never.self) { try SpaceHistory(seed: seed).crashDuringLargeReplacement() }
   }
 }

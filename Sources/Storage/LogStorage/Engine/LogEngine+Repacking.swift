@@ -61,7 +61,11 @@ extension LogEngine {
     if case .close? = queue.first { return false }
     guard !isClusterMember, queue.first != nil else { return false }
     let segments = repacker.segmentsToShrink(manifest, segmentBytes: allocator.bytesMax)
-    return segments.contains(where: \.isFinal) || !segments.isEmpty && sealer.hasWork
+    let hasLargeTail = manifest.segments.contains {
+      !$0.isFinal && $0.capacity - ($0.end?.offset ?? $0.capacity) > 2 * allocator.bytesMax
+    }
+    return segments.contains(where: \.isFinal)
+      || (hasLargeTail || !segments.isEmpty) && sealer.hasWork
   }
 
   /// Returns the segment that a repack has found to be damaged since the last call, if any.

@@ -87,11 +87,12 @@ extension LogEngine {
     return finalSync
   }
 
-  /// Whether a standalone log may free more than a regular segment of deleted entries once its active
+  /// Whether a standalone log may free more than a regular segment once its active
   /// segment has ended. A large entry, a lowered quota or a crash can cause that.
   var rollFreesSpace: Bool {
     guard !isClusterMember else { return false }
     if hasExcessOfEmptySegments { return true }
+    if appender.refusesEntries, appender.bytesFree > 2 * allocator.bytesMax { return true }
     let first = appender.record.firstIndex
     return appender.end.index < manifest.firstIndex
       ? manifest.segments.reduce(0) { $0 + $1.capacity } > allocator.bytesMax

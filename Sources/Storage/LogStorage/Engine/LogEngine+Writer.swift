@@ -65,7 +65,9 @@ extension LogEngine {
         }
         if isReplacement, index < appender.end.index {
           // One frame keeps a replacement atomic. It needs the same new segment as an append.
-          guard acquireSegment(requiredBytes: bytes, freesSpace: rollFreesSpace) != nil else {
+          // The reserve lets recovery copy only a small one.
+          let isExempt = rollFreesSpace && bytes <= options.initialSegmentBytes
+          guard acquireSegment(requiredBytes: bytes, freesSpace: isExempt) != nil else {
             return flushManifestJob()
           }
           appender.isEnding = true
