@@ -119,6 +119,26 @@ import Testing
     }
   }
 
+  @Test func importTakesItsSourceOnlyOnce() async throws {
+    try await withHosts { hosts in
+      try await prepareImport(hosts)
+      let duplicate = hosts.platform(of: 1).disks["copy"]!.afterProcessCrash()
+      hosts.kill(3)
+      async let call = code {
+        try await hosts[1].importGroup("a", from: "copy", members: [1, 2, 3])
+      }
+      try await hosts.sleep(for: .seconds(10))
+      let log = try await hosts[1].group("a")!
+      try await log.append([2])
+      hosts.kill(1)
+      (hosts[disksOf: 1][log.configuration.directory], hosts[disksOf: 1]["copy"]) = (nil, duplicate)
+      try hosts.restart(1)
+      _ = await call
+      try await hosts.sleep(for: .seconds(10))
+      #expect(await code { try await hosts[1].group("a") } == .replicaFailed)
+    }
+  }
+
   @Test func interruptedImportCanBeRepeated() async throws {
     try await withHosts { hosts in
       try await prepareImport(hosts)

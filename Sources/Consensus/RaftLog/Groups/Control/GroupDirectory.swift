@@ -39,6 +39,8 @@ struct GroupDirectory: Codable, Sendable {
     case settle([GroupRecord.Replica], revision: Int, index: LogIndex)
     /// A host has an unlisted replica, which it deletes once the group has settled again.
     case confirm
+    /// The importing host has moved the source into place.
+    case takeSource
     /// A host has deleted its replica of a deleted group.
     case drop(NodeID)
   }
@@ -174,6 +176,7 @@ struct GroupDirectory: Codable, Sendable {
       (record.prepared, record.archivedIndex) = ([], archived)
     case .prepared(let host, let revision):
       if revision == record.revision, record.awaits(host) { record.prepared?.append(host) }
+    case .takeSource: record.hasTakenSource = true
     case .confirm: (record.revision, record.isSettled) = (record.revision + 1, false)
     case .settle(let replicas, let revision, let index):
       guard revision == record.revision, replicas == record.replicas else { return }

@@ -35,6 +35,8 @@ struct GroupRecord: Codable, Equatable, Sendable {
   /// These are set once. No other data directory can found the group.
   var groupID: ID?, founders: [Replica] = []
   var source: Source?
+  /// Set once the source is in place. Another copy of it would lack the later entries.
+  var hasTakenSource: Bool?
   /// Counts the changes of `hosts`, so that a late command has no effect.
   var revision = 0
   /// Whether the group's voters are exactly `replicas`, on exactly `hosts`.
@@ -74,6 +76,10 @@ struct GroupRecord: Codable, Equatable, Sendable {
   func awaits(_ host: NodeID) -> Bool {
     guard let prepared, !prepared.contains(host) else { return false }
     return !hosts.contains(host) || hosts.count(where: prepared.contains) <= hosts.count / 2
+  }
+
+  func awaitsSource(on host: NodeID) -> Bool {
+    source?.replica.host == host && hasTakenSource == nil
   }
 
   /// Whether a host has a replica, or should have one.

@@ -39,6 +39,7 @@ extension ReplicaSupervisor {
         guard let (step, record) = try await nextStep(of: node, in: view.term) else { return }
         switch step {
         case .change(let change):
+          if case .add(let address, _, _) = change { lastCandidate = address.id }
           try await node.preparedRuntime.changeCluster(change, in: view.term)
         case .requestPreparation(let index):
           try await runtime.change(group, .prepare(revision: record.revision, archived: index))
@@ -124,7 +125,8 @@ extension ReplicaSupervisor {
     let ready = missing.filter {
       isUp($0) && (group == .directory || record.incarnation(on: $0) != nil)
     }
-    if let host = ready.first(where: { members[$0]?.suffrage != .joining }) {
+    let candidates = ready.filter { members[$0]?.suffrage != .joining }
+    if let host = candidates.first(where: { $0 > lastCandidate }) ?? candidates.first {
       return .change(.add(GroupSessions.address(of: host), as: .joining, replacing: nil))
     }
     guard missing.isEmpty else { return ready.isEmpty ? nil : .wait(for: ready[0]) }

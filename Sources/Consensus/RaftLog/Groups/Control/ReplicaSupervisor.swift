@@ -46,6 +46,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   private var needsOrigin = false
   /// How long the move with this revision waits for old members that are down.
   var gapWait: (term: Term, revision: Int, end: Duration)?
+  /// The last host that this leader has tried to add. One that is refused must not block the others.
+  var lastCandidate: NodeID = 0
   private var hasReportedStart = false
   private var isDeleting = false
   /// When each host that has failed to take over may be asked again.
@@ -189,6 +191,10 @@ final class ReplicaSupervisor: @unchecked Sendable {
       }
       state.withLock { $0.uncheckedIndex = nil }
     }
+    if record.awaitsSource(on: localID), node != nil || stored?.contents == .log {
+      try await runtime.change(group, .takeSource)
+      return .zero
+    }
     if group != .directory, let delay = try await enroll(record) { return delay }
     try await reconcileMembers()
     // A leader that steps down gets no signal, but may still owe its report.
@@ -228,7 +234,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
     state.withLock { $0.uncheckedIndex = record == nil ? known?.settledIndex ?? 0 : nil }
     if stored == nil { stored = try await lane.perform { [self] in try inspect(record) } }
     guard let (directory, contents) = stored,
-      contents == .log && !needsOrigin || record?.origin != nil || group == .directory
+      contents == .log && !needsOrigin || record?.origin != nil || group == .directory,
+      record?.awaitsSource(on: localID) != true
     else { return }
     stored = nil
     let opened = Promise<Void, Never>()
@@ -256,7 +263,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
   /// Opens the data directory. If it is missing, and the record allows it, creates it.
   private func inspect(_ record: GroupRecord?) throws -> (any StorageDirectory, Contents)? {
     let (platform, path) = (runtime.platform, runtime.disk.path(of: group))
-    if let source = record?.source, source.replica.host == localID,
+    if let source = record?.source, record?.awaitsSource(on: localID) == true,
       try platform.directory(at: path, create: false) == nil,
       try platform.directory(at: source.path, create: false) != nil,
       try runtime.source(at: source.path, for: group.name) == source
