@@ -873,4 +873,5 @@ def test_restarted_follower_knows_its_live_data_without_a_new_entry(cluster):
     node.stop()
     node.start()
     cluster.wait_until_ready()
-    cluster.wait_until(lambda: live_bytes(node) < 13 * MIB, "an estimate without the garbage")
+    # The estimate is about 13 MiB, depending on the padding, and 17 MiB with the garbage.
+    cluster.wait_until(lambda: live_bytes(node) < 14 * MIB, "an estimate without the garbage")
