@@ -1,11 +1,14 @@
 """Nodes are replaced, or move to another address."""
 
+import shutil
+import tempfile
 import time
+from pathlib import Path
 
 import pytest
 
 from harness.cluster import Node, Workload, client_addresses, free_port
-from harness.process import raftlog
+from harness.process import kill_children, raftlog
 
 
 def measure_election(cluster, name):
@@ -35,10 +38,22 @@ def replace(cluster, old):
     return workload.stop_and_verify()
 
 
+@pytest.fixture
+def in_memory(scratch, monkeypatch):
+    """Moves the test to a tmpfs, if there is one. A busy shared disk stalls all nodes at once."""
+    memory = Path("/dev/shm")
+    fits = memory.is_dir() and shutil.disk_usage(memory).free > 1 << 30
+    with tempfile.TemporaryDirectory(dir=memory if fits else scratch) as directory:
+        monkeypatch.chdir(directory)
+        yield
+        kill_children()
+
+
+@pytest.mark.usefixtures("in_memory")
 def test_rolling_replacement_stalls_clients_no_longer_than_two_elections(cluster):
     cluster.start()
     election = max(measure_election(cluster, f"election{number}") for number in range(3))
-    # An election takes about 40 ms, which one slow sync can exceed. A real stall would recur.
+    # An election takes about 40 ms, which one scheduling delay can exceed. A real stall recurs.
     for _ in range(3):
         outages = [replace(cluster, old) for old in list(cluster)]
         if max(outages) <= 2 * election:
