@@ -178,7 +178,7 @@ let package = Package(
       "LogRecovery", "LogStorage", "RESPCodec", "RESPKeyspace", "RESPServer", "Raft", "RaftLog",
       "RaftLogTesting", "RaftNode", "RaftSimulation", "SimulatedIO", "SimulatedStorage", logging,
       nio("NIOCore"),
-      nio("NIOEmbedded")),
+      nio("NIOEmbedded"), system),
     program(
       "Tests/Simulation/raftlog-sim", "CLogPOSIX", "CLogSeed", "LogBuffers", "LogFormat", "LogIO",
       "RESPCodec", "Raft", "RaftClusterTools", "RaftLog", "RaftLogToolSupport", "RaftSimulation",
