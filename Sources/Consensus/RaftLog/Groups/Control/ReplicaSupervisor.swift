@@ -101,6 +101,9 @@ final class ReplicaSupervisor: @unchecked Sendable {
   func signal() {
     state.withLock { $0.signal }.succeed(())
     if let (ticket, revision) = queuedChange, !isWanted(revision) { ticket.succeed(()) }
+    // The task may be waiting for a request that a deleted group can no longer answer.
+    guard group != .directory, let (record, isIssued) = runtime.view(of: group) else { return }
+    if isIssued, record?.isDeleted != false { openNode?.interrupt() }
   }
 
   /// Restarts a node whose log has been deleted, which it would not notice in its sleep. This blocks.
