@@ -40,8 +40,9 @@ private final class SpaceHistory {
     try open()
   }
 
-  func run() throws {
+  func run(inheritsLargeSegment: Bool = false) throws {
     do {
+      if inheritsLargeSegment { try inheritLargeSegment(freeSteps: 1 + random.below(24)) }
       for _ in 0..<40 { try act() }
       try checkProgress()
       try isQuota ? fillBetweenCrashes() : crashWhenFull()
@@ -263,7 +264,7 @@ private final class SpaceHistory {
       trace.removeLast()
       while runJob() {}
     }
-    disk.capacity = limit
+    disk.capacity = capacity ?? limit
     idle()
   }
 
@@ -294,6 +295,10 @@ private final class SpaceHistory {
   @Test(arguments: Array(1...20) + [252, 728, 524, 944, 595, 674, 34, 379, 1806] as [UInt64])
   func fullLogIsNoDeadEnd(seed: UInt64) {
     #expect(throws: Never.self) { try SpaceHistory(seed: seed).run() }
+  }
+
+  @Test(arguments: 1...10 as ClosedRange<UInt64>) func historyFromALargerDisk(seed: UInt64) {
+    #expect(throws: Never.self) { try SpaceHistory(seed: seed).run(inheritsLargeSegment: true) }
   }
 
   @Test(arguments: 4...9 as ClosedRange<UInt64>) func segmentFromALargerDiskIsNoDeadEnd(
