@@ -45,6 +45,11 @@ final class SystemPlatform: HostPlatform {
     try POSIXDirectory(path: base).rename(path, to: destination)
     // A replica that returned after a power failure could revive a deleted group.
     try root.sync(nil)
+    // The source of an import must not return either.
+    let parent = FilePath(path).removingLastComponent()
+    if parent != FilePath(destination).removingLastComponent() {
+      try POSIXDirectory(path: parent.isEmpty ? "." : parent.string).sync(nil)
+    }
   }
 
   func remove(_ path: String) throws {
