@@ -713,6 +713,21 @@ import Testing
     }
   }
 
+  @Test func moveDoesNotHideTheLossOfASoleReplica() async throws {
+    try await withHosts(members: [1]) { hosts in
+      let path = try await hosts[1].group("a")!.configuration.directory
+      hosts.kill(1)
+      let disk = hosts[disksOf: 1].removeValue(forKey: path)
+      async let move = code { try await hosts[2].move("a", from: 1, to: 2) }
+      try await hosts.sleep(for: .seconds(5))
+      try hosts.restart(1)
+      #expect(await code { try await hosts[1].group("a") } == .replicaFailed)
+      hosts.platform(of: 1).disks[path] = disk
+      #expect(await move == nil)
+      #expect(try await entryCount(hosts[2]) == 1)
+    }
+  }
+
   @Test func memberThatKnowsNoneOfItsPeersIsFoundAfterALateStart() async throws {
     try await withHosts(5) { hosts in
       hosts.kill(3)

@@ -295,7 +295,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   /// Reports that the recorded replica is gone, and throws if the other members cannot replace it.
   private func checkLoss(in record: GroupRecord?) throws {
     guard let record, record.groupID != nil, record.incarnation(on: localID) != nil else { return }
-    guard record.replicas.count > (record.isSettled ? 2 : 1), record.source?.replica.host != localID
+    let mayBeJoining = !record.isSettled && record.hosts.contains(localID)
+    guard record.replicas.count > (mayBeJoining ? 1 : 2), record.source?.replica.host != localID
     else {
       throw LogError(
         .corrupt,
