@@ -433,7 +433,8 @@ public final class SegmentedLog: Sendable {
   /// The replacement is a single atomic write if all of these conditions hold:
   ///
   /// - All deleted entries are in the active segment.
-  /// - The new entries fit in one batch (`EngineOptions.batchBytesMax`).
+  /// - The new entries fit in one batch (`EngineOptions.batchBytesMax`), which on a full log must
+  ///   not exceed `EngineOptions.initialSegmentBytes`.
   /// - That batch, including any concurrent appends that join it, fits in the active segment.
   ///
   /// Otherwise, a crash or a full disk can leave the log truncated, with none or only a prefix of

@@ -132,6 +132,11 @@ private final class SpaceHistory {
     guard try append(batches: 3) else { throw Violation(description: "appends do not resume") }
   }
 
+  func replaceInLargeSegment() throws {
+    try inheritLargeSegment(freeSteps: 1)
+    try wait(for: fixture.engine.replace(after: 2, with: [noise]).ticket)
+  }
+
   func crashDuringLargeReplacement() throws {
     try inheritLargeSegment(freeSteps: 1)
     try delete(1, atStart: true)
@@ -280,7 +285,14 @@ private final class SpaceHistory {
     try delete(payloads.count - kept.count, atStart: atStart)
     if random.below(2) == 0 { try corruptTrimmedEntry() }
     idle()
-    guard try append(batches: 3) else { throw Violation(description: "appends do not resume") }
+    if !payloads.isEmpty, payloads.count % 3 == 0 {
+      trace.append("large replacement")
+      payloads[payloads.count - 1] = noise[0..<Self.step]
+      let index = fixture.engine.lastIndex - 1
+      try wait(for: fixture.engine.replace(after: index, with: [payloads.last!]).ticket)
+    } else if try !append(batches: 3) {
+      throw Violation(description: "appends do not resume")
+    }
     var read: [Bytes] = []
     try LogView(try StableScan(disk, depth: .full))?.replay {
       read += $0.map(\.payload)
@@ -305,6 +317,7 @@ private final class SpaceHistory {
     seed: UInt64
   ) {
     #expect(throws: Never.self) { try SpaceHistory(seed: seed).appendToLargeSegment() }
+    #expect(throws: Never.self) { try SpaceHistory(seed: seed).replaceInLargeSegment() }
     #expect(throws: Never.self) { try SpaceHistory(seed: seed).crashDuringLargeReplacement() }
   }
 }

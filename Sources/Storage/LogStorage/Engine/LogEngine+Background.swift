@@ -68,6 +68,7 @@ extension LogEngine {
     let neededBytes = SegmentAllocator.minimumBytes(forBatchOf: freesSpace ? Layout.page : bytes)
     if let segment = allocator.preallocated, segment.bytes >= neededBytes { return segment }
     discardPreallocatedSegment()
+    if allocator.isSuspended, !freesSpace, isShrinking { return nil }
     let minimumBytes = Layout.roundUpToPage(neededBytes)
     if freesSpace { allocator.exemptNextSegment(upTo: minimumBytes) }
     if allocator.requestNow(minimumBytes: minimumBytes, allowance: segmentAllowance) { return nil }
@@ -166,7 +167,11 @@ extension LogEngine {
         let isReset = if case .reset? = queue.first { true } else { false }
         let usesReserve =
           allocator.exemptBytes > 0 && reserve.exists && (!isClusterMember || isReset)
-        if usesReserve { reserve.requestRelease() } else { failQueuedWrites(cause, []) }
+        if usesReserve {
+          reserve.requestRelease()
+        } else if allocator.exemptBytes > 0 || !isShrinking {
+          failQueuedWrites(cause, [])
+        }
       }
       allocator.didFailToPreallocate()
     case .createReserve:

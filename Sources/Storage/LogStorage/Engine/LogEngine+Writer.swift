@@ -63,10 +63,11 @@ extension LogEngine {
         if !appender.refusesEntries {
           return frameJob(requiredBytes: bytes, truncateAfter: index, withBatch: true)
         }
-        if isReplacement, index < appender.end.index {
-          // One frame keeps a replacement atomic. It needs the same new segment as an append.
-          // The reserve lets recovery copy only a small one.
-          let isExempt = rollFreesSpace && bytes <= options.initialSegmentBytes
+        // One frame keeps a replacement atomic. It needs the same new segment as an append. If that
+        // is exempt, recovery has only the reserve for its copy of the frame.
+        if isReplacement, index < appender.end.index, case let isExempt = rollFreesSpace,
+          !isExempt || bytes <= options.initialSegmentBytes
+        {
           guard acquireSegment(requiredBytes: bytes, freesSpace: isExempt) != nil else {
             return flushManifestJob()
           }

@@ -105,7 +105,9 @@ struct Repacker: ~Copyable {
       entryBytes += density.entryBytes
       deadBytesMax += segment.deadBytesMax
     }
-    lastEndedIndex = manifest.active?.previousIndex ?? 0
+    let previous = exchange(&lastEndedIndex, with: manifest.active?.previousIndex ?? 0)
+    // After a truncation of a standalone log, a copy that has failed may fit.
+    if lastEndedIndex < previous, limits.committed == .max { excluded = [] }
     let first = manifest.segments.dropLast().first
     let start = first?.firstIndex ?? .max < manifest.firstIndex ? manifest.firstIndex : nil
     if exchange(&innerStart, with: start) != start, let first { excluded.remove(first.uid) }

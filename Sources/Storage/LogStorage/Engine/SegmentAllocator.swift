@@ -28,7 +28,7 @@ struct SegmentAllocator: ~Copyable {
   private var state = State.idle
   /// Whether the allocator has stopped creating files in advance because a preallocation failed. It
   /// still creates a file when the writer cannot continue without a new segment.
-  private var isSuspended = false
+  private(set) var isSuspended = false
   private var nextFileNumber: UInt64 = 1
   private var nextSegmentBytes: Int
   private let initialSegmentBytes: Int
