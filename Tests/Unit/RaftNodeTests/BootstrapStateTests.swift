@@ -111,6 +111,15 @@ import Testing
     #expect(call > 10, "the disk never failed")
   }
 
+  @Test mutating func logThatIsPutBackOverridesALaterBootstrapFile() throws {
+    let (group, disk) = (UID(high: 4, low: 4), SimulatedDisk())
+    try NodeOpener.join(
+      group, bootstrapFile(in: disk), in: disk, options: options, seed: 3, reporter: .silent)
+    try bootstrapFile(in: SimulatedDisk()).write(in: disk)
+    #expect(try NodeOpener.bootstrapState(of: disk, using: &random) == .member(of: group))
+    #expect(try BootstrapFile.read(in: disk) == nil)
+  }
+
   @Test mutating func bootstrapRejectsStandaloneLogAndUnrecognizedFiles() throws {
     let standalone = SimulatedDisk()
     _ = try LogOpener.open(standalone, options: options.engine, seed: 1, reporter: .silent)

@@ -55,7 +55,10 @@ extension NodeOpener {
     do {
       let evidence = try DirectoryEvidence.collect(directory)
       if let file = try BootstrapFile.read(in: directory) {
-        return (evidence.hasSnapshot ? evidence.manifest?.state.group : nil, file)
+        // A member's files may have been put back after a start without them.
+        let log = evidence.manifest?.state
+        let isOtherLog = evidence.isClusterMember && log?.incarnation != file.incarnation
+        return (evidence.hasSnapshot || isOtherLog ? log?.group : nil, file)
       }
       if let group = evidence.manifest?.state.group {
         guard evidence.isClusterMember else { throw standaloneLogError(directory) }
