@@ -82,6 +82,11 @@ def test_recovery_rejects_destination_that_overlaps_the_source(survivor, source,
     assert log.fingerprint() == before
 
 
+def test_recovery_rejects_destination_that_a_host_would_delete(survivor):
+    result = recover_quorum(survivor, "--into", "old@cb34500000001104.new", status=Exit.USAGE)
+    assert "deletes" in result.stderr
+
+
 def test_recovery_that_a_development_build_left_unfinished_is_refused_and_repeated(survivor):
     Path("new.unfinished/leftover").mkdir(parents=True)
     serve = ["serve", "--id", 1, "--data", "new", "--peers", survivor.member]

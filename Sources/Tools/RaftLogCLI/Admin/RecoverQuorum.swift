@@ -90,6 +90,12 @@ struct RecoverQuorum: RaftlogCommand {
       throw ValidationError(
         "--into \(target) and --data \(data.path) overlap; choose a separate directory for --into.")
     }
+    for part in FilePath(target ?? "").components.map(\.string) {
+      let prefixes = part.indices.filter { part[$0] == "." }.map { String(part[..<$0]) }
+      guard let group = prefixes.first(where: { GroupIdentity($0) != nil }) else { continue }
+      throw ValidationError(
+        "a host deletes \(part) together with group \(group); choose another name for --into.")
+    }
   }
 
   func execute() throws -> ExitStatus {
