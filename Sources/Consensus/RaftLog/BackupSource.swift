@@ -79,7 +79,7 @@ struct BackupSource {
   /// A removed host runs none of its groups, so they do not learn of the removal.
   private static func isOnRemovedHost(_ directory: any StorageDirectory) -> Bool {
     directory is POSIXDirectory
-      && [HostDisk.removalMarker, POSIXDirectory.hostFileName].allSatisfy {
+      && [HostDisk.Marker.removed.rawValue, POSIXDirectory.hostFileName].allSatisfy {
         (try? POSIXDirectory(path: "\(directory.path)/..").open($0, .read)) != nil
       }
   }

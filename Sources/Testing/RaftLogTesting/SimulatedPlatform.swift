@@ -50,6 +50,8 @@ package final class SimulatedPlatform: HostPlatform, PoolThread, @unchecked Send
     return disks[path]
   }
 
+  package func canMove(_ path: String) -> Bool { true }
+
   package func move(_ path: String, to destination: String) {
     let disk = disks.removeValue(forKey: path)
     disks[destination] = disk

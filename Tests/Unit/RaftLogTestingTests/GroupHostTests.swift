@@ -147,6 +147,10 @@ import Testing
       try await hosts.sleep(for: .seconds(10))
       try hosts.restart(1)
       #expect(await first == .stopped)
+      hosts.platform(of: 1).disks["copy"] = SimulatedDisk()
+      #expect(
+        await code { try await hosts[1].importGroup("a", from: "copy", members: [1, 3]) } != nil)
+      hosts.platform(of: 1).disks["copy"] = nil
       async let second: Void = hosts[1].importGroup("a", from: "copy", members: [1, 3])
       try await hosts.sleep(for: .seconds(20))
       try hosts.restart(3)
@@ -665,6 +669,18 @@ import Testing
       try hosts.restart(3)
       try await hosts[2].group("a")!.append([2])
       #expect(try await entryCount(hosts[3]) == 2)
+    }
+  }
+
+  @Test func founderWithoutReplicasOrListFoundsNoSecondCluster() async throws {
+    try await withHosts(1, members: [1]) { hosts in
+      try hosts.join(2)
+      try await hosts[1].addHost(2, at: hosts.address(of: 2))
+      try await hosts[1].move("a", from: 1, to: 2)
+      for host in hosts.hosts { hosts.cutPower(of: host) }
+      hosts[disksOf: 1]["host1/directory"] = nil
+      try hosts.restart(1)
+      #expect(await code { try await hosts[1].create("a", members: [1]) } != nil)
     }
   }
 

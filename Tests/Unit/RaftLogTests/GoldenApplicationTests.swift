@@ -124,6 +124,13 @@ import Testing
         }
         return path
       }
+      try FileManager.default.createSymbolicLink(atPath: path + "-link", withDestinationPath: path)
+      for unmovable in [path + "-link", path + "-link/", path + "/."] {
+        let error = await #expect(throws: GroupError.self) {
+          try await new.importGroup("old", from: unmovable, members: [1])
+        }
+        #expect(error?.code == .invalidRequest)
+      }
       try await new.importGroup("old", from: path, members: [1])
       #expect(try await new.group("old")?.perform(1000) == 1011)
     }

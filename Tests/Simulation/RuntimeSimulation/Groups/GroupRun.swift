@@ -49,7 +49,7 @@ where Machine.Command == [Int], Machine.Output == Int {
   private var destroyed: [(host: NodeID, path: String)] = []
   private var unfinished: [String] = []
   private(set) var hasLoad = true, hasFilledDisk = false
-  private var hostWithoutDirectory: NodeID?
+  private var hasLostDirectory = false
   private let names = ["a", "A", "b"]
 
   init(
@@ -112,12 +112,6 @@ where Machine.Command == [Int], Machine.Output == Int {
     configuration.options.scrubCycle? *= 20
     configuration.options.engine.reserveBytes = 0
     (configuration.balancesLeaders, configuration.logger) = (balancesLeaders, oracle.logger)
-    // The documented remedy for a host that has lost the directory and all of its replicas.
-    if defaults.id == hostWithoutDirectory, case let platform = hosts.platform(of: defaults.id),
-      groups.keys.allSatisfy({ platform.disks["\(platform.path)/\($0)"] == nil })
-    {
-      configuration.joinsCluster = true
-    }
     let host = Host(configuration) { [unowned self] in
       var node = $0
       let group = self[node.group!]
@@ -295,9 +289,8 @@ where Machine.Command == [Int], Machine.Output == Int {
       platform.disks[path]?.failNextSync()
     case .loseReplica where id == other:
       guard losesReplicas, let replica, self[replica].hasSettled, hosts.hosts.count == plan.nodes,
-        hostWithoutDirectory == nil
+        !exchange(&hasLostDirectory, with: true)
       else { break }
-      hostWithoutDirectory = id
       hosts.kill(id)
       if hosts[disksOf: id][path] != nil { hosts[disksOf: id]["\(platform.path)/directory"] = nil }
     case .loseReplica:

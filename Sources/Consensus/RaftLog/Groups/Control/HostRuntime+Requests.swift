@@ -139,7 +139,7 @@ extension HostRuntime {
       // Only a repetition of the call that has moved the directory can continue.
       guard record.source?.path == path, record.source?.replica.host == configuration.id,
         Set(record.hosts) == members,
-        [nil, record.source].contains(try? await readSource(at: path, for: name))
+        await hasNoOtherSource(at: path, than: record)
       else { throw GroupError.groupExists(name) }
       group = record.identity
     } else {
@@ -151,10 +151,25 @@ extension HostRuntime {
     }
   }
 
+  private func hasNoOtherSource(at path: String, than record: GroupRecord) async -> Bool {
+    let lane = LanePool.Lane(.capture, of: .directory, in: pool(for: .capture))
+    let result = try? await lane.perform { [self] in
+      // The directory can move while it is read.
+      try (try? source(at: path, for: record.name)) == record.source
+        || platform.directory(at: path, create: false) == nil
+    }
+    return result == true
+  }
+
   private func readSource(at path: String, for name: String) async throws -> GroupRecord.Source {
     try await LanePool.Lane(.capture, of: .directory, in: pool(for: .capture)).perform { [self] in
       do {
-        return try source(at: path, for: name)
+        let source = try source(at: path, for: name)
+        guard try !platform.canMove(path) else { return source }
+        throw GroupError(
+          .invalidRequest,
+          "\(path) cannot be moved; name a directory, not a link, that has a writable parent on the "
+            + "file system of \(configuration.directory)")
       } catch {
         throw GroupError(.invalidRequest, "\(error)")
       }

@@ -111,7 +111,7 @@ final class HostRuntime: Sendable {
     do {
       let stored = try await hostLane.perform { [self] in
         let groups = try disk.open()
-        if try disk.isMarkedAsRemoved { recordRemoval() }
+        if disk.has(.removed) { recordRemoval() }
         measureDisk(probes: true)
         return groups
       }
@@ -172,7 +172,7 @@ final class HostRuntime: Sendable {
   func measureDisk(probes: Bool) {
     if probes { disk.probe() }
     // The next probe repeats this after a failure.
-    if probes, isRemoved { try? disk.markAsRemoved() }
+    if probes, isRemoved { try? disk.set(.removed) }
     let free = platform.root.freeBytes
     budget.withLock { $0.record(freeBytes: free, floorBytes: disk.floor.bytes) }
   }
@@ -298,7 +298,7 @@ final class HostRuntime: Sendable {
 
   private func makeDirectoryNode(_ template: NodeConfiguration, hasLog: Bool) throws -> ClusterNode
   {
-    let isLost = !hasLog && supervisors.count > 1
+    let isLost = !hasLog && (supervisors.count > 1 || disk.has(.joined))
     guard !isLost || configuration.hosts.count > 1 else {
       throw LogError(
         .corrupt,
@@ -333,15 +333,15 @@ final class HostRuntime: Sendable {
     }
     let members = (recovery?.configurations.last ?? recovery?.snapshot?.info.configuration)?
       .configuration.members
+    guard recovery?.lossRecord == nil else {
+      throw GroupError(.invalidRequest, "\(path) has lost entries; restore or recover it again")
+    }
     guard let log, log.clusterName == ClusterName(name), members?.map(\.id) == [configuration.id]
     else {
       throw GroupError(
         .invalidRequest,
         "\(path) must contain a cluster named \(name) whose only member is node \(configuration.id); "
           + "restore or recover it with that name and ID")
-    }
-    guard recovery?.lossRecord == nil else {
-      throw GroupError(.invalidRequest, "\(path) has lost entries; restore or recover it again")
     }
     let replica = GroupRecord.Replica(
       host: configuration.id, incarnation: .init(log.manifest.incarnation))
@@ -392,7 +392,7 @@ final class HostRuntime: Sendable {
   func recordRemoval() {
     guard !state.withLock({ exchange(&$0.isRemoved, with: true) }) else { return }
     logger.notice("host removed; stop it")
-    hostLane.submit { [disk] in try? disk.markAsRemoved() }
+    hostLane.submit { [disk] in try? disk.set(.removed) }
     for supervisor in supervisors { supervisor.signal() }
   }
 
@@ -457,6 +457,8 @@ final class HostRuntime: Sendable {
     {
       try await perform(.skip(serial: serial))
     }
+    // This keeps a host that loses the log from founding another cluster.
+    if !disk.has(.joined) { try? await hostLane.perform { [disk] in try disk.set(.joined) } }
     // A node that has stopped since then takes its state with it.
     let isFirst = try state.withLock { state in
       guard node.outcome == nil else {

@@ -273,7 +273,9 @@ final class ReplicaSupervisor: @unchecked Sendable {
     {
       try platform.move(source.path, to: path)
     }
-    if try platform.directory(at: path, create: false) == nil { try checkLoss(in: record) }
+    if try platform.directory(at: path, create: false)?.list().isEmpty != false {
+      try checkLoss(in: record)
+    }
     let mayCreate = group == .directory || record?.involves(localID) == true
     guard var directory = try platform.directory(at: path, create: mayCreate) else { return nil }
     if group != .directory { directory = runtime.disk.floor.limiting(directory) }

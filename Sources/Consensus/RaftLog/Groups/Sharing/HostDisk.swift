@@ -1,23 +1,24 @@
 import Logging
 import Synchronization
 
-/// Manages a host's directory. Except for `path` and `problem`, its members block.
+/// Manages a host's directory. Except for `path`, `problem` and `has`, its members block.
 ///
 ///     HOST, LOCK           the format, the host's ID, and the lock for all groups
-///     REMOVED              exists once the host knows that it was removed
+///     JOINED, REMOVED      exist once the host knows that it is a member, or was removed
 ///     probe, reserve       a sector that tests the disk, and space for deletions
 ///     directory/           the log of the directory group
 ///     NAME@GENERATION/     the log of a group
 ///     NAME@GENERATION.*    the application's files for that group
 ///     NAME@GENERATION~/    a log that is being deleted
 final class HostDisk: Sendable {
-  static let removalMarker = "REMOVED"
+  enum Marker: String { case joined = "JOINED", removed = "REMOVED" }
 
   let floor: DiskFloor
   private let platform: any HostPlatform
   private let configuration: HostConfiguration
   private let logger: Logger
   private let state = Mutex<(lock: (any DirectoryLock)?, problem: String?)>((nil, nil))
+  private let markers = Mutex<[Marker]>([])
   private var root: any StorageDirectory { platform.root }
 
   init(_ configuration: HostConfiguration, on platform: any HostPlatform, logger: Logger) {
@@ -55,25 +56,25 @@ final class HostDisk: Sendable {
       throw LogError(
         .foreign,
         "\(path)/\(name) contains \(found.debugDescription) instead of "
-          + "\(expected.debugDescription); start each host with its own directory")
+          + "\(expected.debugDescription); start each host with its own directory, or delete that "
+          + "file if it is corrupt")
     }
+    markers.withLock { $0 = names.compactMap(Marker.init) }
     for name in names where name.hasSuffix("~") {
       if let group = GroupIdentity(String(name.dropLast())) { try purge(group) }
     }
     return names.compactMap(GroupIdentity.init).sorted { $0.generation < $1.generation }
   }
 
-  var isMarkedAsRemoved: Bool {
-    get throws { try platform.list().contains(Self.removalMarker) }
-  }
+  func has(_ marker: Marker) -> Bool { markers.withLock { $0.contains(marker) } }
 
-  /// The syncs keep the groups stopped after a power failure, when no other host may be reachable.
-  func markAsRemoved() throws {
-    guard try !isMarkedAsRemoved else { return }
+  /// The syncs keep the marker after a power failure, when no other host may be reachable.
+  func set(_ marker: Marker) throws {
+    guard !has(marker) else { return }
     var executor = DiskExecutor(directory: root)
-    try executor.run([
-      .create(Self.removalMarker, zeros: 0), .sync(Self.removalMarker), .syncDirectory(nil),
-    ])
+    let name = marker.rawValue
+    try executor.run([.create(name, zeros: 0), .sync(name), .syncDirectory(nil)])
+    markers.withLock { $0.append(marker) }
   }
 
   func close() { state.withLock { $0.lock.take()?.release() } }

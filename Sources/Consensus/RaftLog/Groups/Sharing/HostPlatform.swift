@@ -16,6 +16,8 @@ package protocol HostPlatform: AnyObject, Sendable {
   func list() throws -> [String]
   /// Returns a directory that holds no descriptor while unused, or nil if it does not exist.
   func directory(at path: String, create: Bool) throws -> (any StorageDirectory)?
+  /// Returns whether `move` can take an existing directory.
+  func canMove(_ path: String) throws -> Bool
   /// Moves a directory within `root`, or into it.
   func move(_ path: String, to destination: String) throws
   /// Deletes a file, or a directory with its contents.

@@ -40,6 +40,16 @@ final class SystemPlatform: HostPlatform {
     }
   }
 
+  func canMove(_ path: String) throws -> Bool {
+    let (files, path) = (FileManager.default, FilePath(path))
+    let source = try files.attributesOfItem(atPath: path.string)
+    let host = try files.attributesOfItem(atPath: root.path + "/.")
+    return path.lastComponent?.kind == .regular
+      && source[.type] as? FileAttributeType == .typeDirectory
+      && source[.systemNumber] as? AnyHashable == host[.systemNumber] as? AnyHashable
+      && files.isWritableFile(atPath: path.appending("..").string)
+  }
+
   func move(_ path: String, to destination: String) throws {
     let base = path.hasPrefix("/") && destination.hasPrefix("/") ? "/" : "."
     try POSIXDirectory(path: base).rename(path, to: destination)
