@@ -304,7 +304,8 @@ final class NodeStartup: @unchecked Sendable {
     withDirectory(on: .stateMachine) { [self] directory in
       let opened = try NodeOpener.open(
         options.id, directory, group: group, options: options.node, seed: seed,
-        reporter: reporter.storage)
+        reporter: reporter.storage,
+        expectsPeers: !options.join.isEmpty || options.peers.contains { $0.id != options.id })
       let findings = opened.findings
       let applied = try openStateMachine(of: opened, group: group)
       var opening = applied == 0 ? try firstEntries(of: opened) : []
