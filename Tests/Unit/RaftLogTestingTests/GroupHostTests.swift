@@ -840,6 +840,44 @@ import Testing
     }
   }
 
+  @Test(arguments: [[1, 2, 4], [1, 2, 3, 4]] as [Set<NodeID>])
+  func oldCopyOfASoleVoterDoesNotStartDuringAMove(to members: Set<NodeID>) async throws {
+    try await withHosts(5, members: [1]) { hosts in
+      let path = try await hosts[1].group("a")!.configuration.directory
+      let old = hosts.platform(of: 1).disks[path]!.afterProcessCrash()
+      hosts.kill(4)
+      async let move = code { try await hosts[1].setMembers(of: "a", to: members) }
+      try await hosts.sleep(for: .seconds(10))
+      hosts.kill(1)
+      hosts[disksOf: 1][path] = old
+      try hosts.restart(1)
+      _ = await move
+      #expect(await code { try await hosts[1].group("a") } == .replicaFailed)
+    }
+  }
+
+  @Test(arguments: 0..<40 as Range<UInt64>) func soleReplicaIsPutBackFileByFile(seed: UInt64)
+    async throws
+  {
+    try await withHosts(members: [1]) { hosts in
+      let path = try await hosts[1].group("a")!.configuration.directory
+      hosts.kill(1)
+      let original = hosts[disksOf: 1].updateValue(SimulatedDisk(), forKey: path)!
+      var random = SplitMix64(seed: seed)
+      for file in try original.list().shuffled(using: &random) {
+        try hosts.restart(1)
+        try await hosts.sleep(for: .seconds(4))
+        hosts.kill(1)
+        let disk = hosts[disksOf: 1][path]!
+        try? disk.remove(file.name)
+        try disk.open(file.name, .create)
+          .write(original.open(file.name, .read).read(file.size, at: 0), at: 0)
+      }
+      try hosts.restart(1)
+      #expect(try await entryCount(hosts[1]) == 1)
+    }
+  }
+
   @Test func stuckMovesDelayNeitherOtherMovesNorDeletions() async throws {
     try await withHosts(members: [1]) { hosts in
       for i in 0..<30 { try await hosts[1].create("g\(i)", members: [1]).append([1]) }

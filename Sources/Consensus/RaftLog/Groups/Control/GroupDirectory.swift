@@ -35,6 +35,8 @@ struct GroupDirectory: Codable, Sendable {
     /// A leader asks the hosts to prepare for the removal of voters, and they answer.
     case prepare(revision: Int, archived: LogIndex)
     case prepared(NodeID, revision: Int)
+    /// A leader has committed a configuration on the way to the wanted one.
+    case advance(LogIndex)
     /// A leader has committed the wanted configuration.
     case settle([GroupRecord.Replica], revision: Int, index: LogIndex)
     /// A host has an unlisted replica, which it deletes once the group has settled again.
@@ -176,6 +178,7 @@ struct GroupDirectory: Codable, Sendable {
       (record.prepared, record.archivedIndex) = ([], archived)
     case .prepared(let host, let revision):
       if revision == record.revision, record.awaits(host) { record.prepared?.append(host) }
+    case .advance(let index): record.settledIndex = max(record.settledIndex, index)
     case .takeSource: record.hasTakenSource = true
     case .confirm: (record.revision, record.isSettled) = (record.revision + 1, false)
     case .settle(let replicas, let revision, let index):

@@ -52,7 +52,7 @@ struct GroupRecord: Codable, Equatable, Sendable {
   var prepared: [NodeID]?
   /// The last restore point when the leader asked for that, or 0 without an archive.
   var archivedIndex: LogIndex?
-  /// The index of the configuration with which the group last settled.
+  /// The index of the last configuration that a leader has reported as committed.
   var settledIndex: LogIndex = 0
   var isDeleted = false
 

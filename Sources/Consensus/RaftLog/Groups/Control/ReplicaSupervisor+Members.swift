@@ -94,7 +94,15 @@ extension ReplicaSupervisor {
       let status = try await node.status(), status.role == .leader, status.term == term
     else { return nil }
     let archive = record.leaving.isEmpty ? nil : try await node.storage()?.archive
-    return nextStep(from: status, archive, to: record).map { ($0, record) }
+    let (step, index) = (nextStep(from: status, archive, to: record), status.configuration.index)
+    let settles = if case .settle? = step { true } else { false }
+    // A move can last for long, during which an old copy of a sole voter must not start.
+    if !settles, !record.isSettled, group != .directory, index > record.settledIndex,
+      index <= status.commit
+    {
+      try await runtime.change(group, .advance(index))
+    }
+    return step.map { ($0, record) }
   }
 
   private func nextStep(from status: Status, _ archive: ArchiveStatus?, to record: GroupRecord)

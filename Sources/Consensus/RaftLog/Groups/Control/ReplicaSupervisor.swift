@@ -302,8 +302,9 @@ final class ReplicaSupervisor: @unchecked Sendable {
     else {
       throw LogError(
         .corrupt,
-        "the log in \(runtime.disk.path(of: group)) is missing; put it back. Otherwise start all "
-          + "members, and if none of them serves the group, delete and restore it")
+        "the log in \(runtime.disk.path(of: group)) is missing; stop the host and put back the "
+          + "original, not an older copy. Otherwise start all members, and if none of them serves the "
+          + "group, recover or restore it")
     }
     runtime.logger(for: group).warning("replica lost; copying it from the other members")
   }
