@@ -62,7 +62,8 @@ public struct LossRecord: Hashable, Sendable {
 ///         64   16  group ID
 ///         80    1  loss record: 0 none, 1 without an upper bound, 2 with an upper bound
 ///         81    1  1 if the node is a cluster member, otherwise 0
-///         82    6  zero
+///         82    1  1 if the node is known to be the only voter
+///         83    5  zero
 ///         88    8  term of the loss record
 ///         96   16  upper bound of the loss record: term, index
 ///        112    8  manifest edit number
@@ -87,6 +88,8 @@ package struct VoteFile: Hashable, Sendable {
   /// Whether the data directory belongs to a cluster member. Peers rely on a member's
   /// acknowledgements, so recovery and repair must write a loss record if data may have been lost.
   package var isClusterMember: Bool
+  /// Whether no other node can lead. It is cleared before an entry adds a voter.
+  package var isSoleVoter = false
   /// The last manifest edit that was durable when a cluster member wrote this file, or 0 if none is
   /// recorded. It exposes manifests that were replaced by older copies.
   package var manifestEdit: UInt64
@@ -122,7 +125,8 @@ package struct VoteFile: Hashable, Sendable {
     writer.uid(group)
     writer.u8(lossRecord == nil ? 0 : lossRecord!.upperBound == nil ? 1 : 2)
     writer.u8(isClusterMember ? 1 : 0)
-    writer.fill(0, count: 6)
+    writer.u8(isSoleVoter ? 1 : 0)
+    writer.fill(0, count: 5)
     writer.u64(lossRecord?.term ?? 0)
     writer.u64(lossRecord?.upperBound?.term ?? 0)
     writer.u64(lossRecord?.upperBound?.index ?? 0)
@@ -158,7 +162,8 @@ package struct VoteFile: Hashable, Sendable {
     group = try reader.uid()
     let lossTag = try reader.u8()
     let memberFlag = try reader.u8()
-    try reader.skip(6)
+    isSoleVoter = try reader.u8() == 1
+    try reader.skip(5)
     let lossTerm = try reader.counter()
     let lossBound = LogPosition(term: try reader.counter(), index: try reader.counter())
     manifestEdit = try reader.counter()

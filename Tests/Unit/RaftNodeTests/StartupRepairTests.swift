@@ -301,6 +301,20 @@ import Testing
     }
   }
 
+  @Test(arguments: [false, true]) func soleVoterKeepsItsDirectoryWithoutSegmentAndWatermark(
+    hasLearner: Bool
+  ) throws {
+    var learner = peers[0]
+    learner.suffrage = .learner
+    let sole = try SingleNodeFixture(Self.options, peers: hasLearner ? [learner] : [])
+    while sole.node.roleKind != .leader { sole.fireTimer() }
+    _ = sole.propose([Bytes("entry")])
+    for name in [segment, WatermarkRecord.fileName] { try sole.disk.remove(name) }
+    let mutations = sole.disk.mutationCount
+    #expect(throws: LogError.self) { try sole.reopen() }
+    #expect(sole.disk.mutationCount == mutations)
+  }
+
   /// The damage could hide any number of writes, including the addition of other voters.
   @Test(arguments: [Doubt.fileIsShort, .watermarkIsMissing])
   func apparentSoleVoterDoesNotContinueIfInDoubt(doubt: Doubt) throws {

@@ -200,6 +200,9 @@ extension RaftCore {
   /// The number of members in the active configuration.
   package var memberCount: Int { server.configuration.members.count }
 
+  /// Whether this node is a quorum by itself in every configuration that may be in effect.
+  package var isSoleVoter: Bool { server.isSoleVoter }
+
   /// The members of the previous configuration, until the active one is committed.
   package var previousMembers: [NodeID] {
     guard configurationIndex > commitIndex else { return [] }

@@ -73,6 +73,8 @@ package struct Node: ~Copyable {
   var isCommitHintOutdated = false
   /// The index of the configuration whose size was last passed to the engine.
   private var countedConfiguration: LogIndex?
+  /// The configuration for which `VoteFile.isSoleVoter` was last decided.
+  private var votersConfiguration = (index: LogIndex.max, isCommitted: false)
   /// Whether the engine has started to close the log and has not finished.
   private var isClosing = false
   /// Whether a peer has reported a rollback during this boot.
@@ -260,6 +262,13 @@ package struct Node: ~Copyable {
     var effects: [Effect] = []
     swap(&effects, &coreEffects)
     state.core.step(event, at: now, into: &effects)
+    let index = core.configurationIndex
+    if case let current = (index, index <= core.commitIndex), current != votersConfiguration {
+      votersConfiguration = current
+      // This must precede an entry that adds a voter. If it fails, so does that entry.
+      let isSoleVoter = core.isSoleVoter
+      try? state.engine.save(isSoleVoter: isSoleVoter)
+    }
     for effect in effects { execute(effect, with: attachment) }
     effects.removeAll(keepingCapacity: true)
     swap(&effects, &coreEffects)
@@ -496,6 +505,7 @@ extension Node {
   package var isSoleMember: Bool { repairer.isSoleMember(core) }
   /// The number of members in the active configuration.
   package var memberCount: Int { core.memberCount }
+  package var mayHaveOutdatedConfiguration: Bool { core.mayHaveOutdatedConfiguration }
   /// Returns the incarnation of a member in the active configuration, or `nil` for a non-member.
   package func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }
   /// The log index of the active configuration.

@@ -167,12 +167,11 @@ package enum NodeOpener {
   ///   - options: The options of the node.
   ///   - seed: The random seed for UIDs.
   ///   - reporter: Receives the recovery findings and tolerated I/O errors.
-  ///   - expectsPeers: Whether the node's settings name other nodes.
   /// - Throws: `LogError` if the sync mode is not `always`, if `NodeRecovery` refuses the
   ///   directory, if it has another cluster name, or if the log cannot be read or reset.
   package static func open(
     _ id: NodeID, _ directory: any StorageDirectory, group: UID, options: NodeOptions, seed: UInt64,
-    reporter: StorageReporter, expectsPeers: Bool = true
+    reporter: StorageReporter
   ) throws(LogError) -> OpenedNode {
     guard options.engine.syncMode == .always else {
       throw LogError(
@@ -187,9 +186,6 @@ package enum NodeOpener {
       let plan = try planRecovery(
         directory, group: group, options.engine, seed: seed, recovery: &recovery)
       try requireName(options.clusterName, of: plan.opened, in: directory)
-      if !expectsPeers, let recovery, recovery.mayDiscardOnlyCopy {
-        throw recovery.refusal(of: directory.path, because: "No other voter is known")
-      }
       return plan
     }
     try recovery?.snapshots.quarantineCorruptSnapshots(in: directory)

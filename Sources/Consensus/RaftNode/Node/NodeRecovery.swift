@@ -203,7 +203,8 @@ package struct NodeRecovery: Sendable {
       mayBeOutdated
       ? recordedMemberCount == 1 && (members.count <= 1 || isCountNewer)
       : members.map(\.incarnation) == [log.vote.incarnation]
-    guard isAlone,
+    // Learners can supply single entries, but after a loss only a leader could help.
+    guard isAlone || log.vote.isSoleVoter && log.loss != nil,
       mayBeOutdated || !unreadable.isSubset(of: rebuildable) || incompleteRetainedRange != nil
     else {
       let action =
@@ -216,17 +217,6 @@ package struct NodeRecovery: Sendable {
       }
       return
     }
-    refusal = refusal(of: path, because: "The cluster has no other member")
-  }
-
-  /// Whether recovery would give up entries, although nothing shows that another node could lead.
-  var mayDiscardOnlyCopy: Bool {
-    let namesNoPeer = configuration.members.allSatisfy { $0.incarnation == log.vote.incarnation }
-    return log.loss != nil
-      && (isSoleVoter || namesNoPeer && log.diagnosis.evidence.watermark.record == nil)
-  }
-
-  func refusal(of path: String, because reason: String) -> LogError {
     var problems = findings.filter { $0.verdict.severity >= .corrupt }.prefix(3).map(\.description)
     if let range = unreadable.subtracting(rebuildable).ranges.first,
       let segment = log.sources.last(where: { $0.firstIndex <= range.lowerBound })
@@ -246,9 +236,9 @@ package struct NodeRecovery: Sendable {
       log.isSnapshotMissing
       ? "restore a backup"
       : "run `raftlog recover-quorum --data \(path)` to continue with the remaining data"
-    return LogError(
+    refusal = LogError(
       .corrupt,
-      "cannot open \(path): \(problems.joined(separator: "; ")). \(reason) to "
+      "cannot open \(path): \(problems.joined(separator: "; ")). The cluster has no other voter to "
         + "repair it from, and the directory was not modified. Put back the original files if "
         + "they still exist (not older copies), or \(alternative)",
       findings: findings.filter { $0.severity >= .corrupt })

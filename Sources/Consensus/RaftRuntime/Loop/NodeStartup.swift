@@ -304,8 +304,7 @@ final class NodeStartup: @unchecked Sendable {
     withDirectory(on: .stateMachine) { [self] directory in
       let opened = try NodeOpener.open(
         options.id, directory, group: group, options: options.node, seed: seed,
-        reporter: reporter.storage,
-        expectsPeers: !options.join.isEmpty || options.peers.contains { $0.id != options.id })
+        reporter: reporter.storage)
       let findings = opened.findings
       let applied = try openStateMachine(of: opened, group: group)
       var opening = applied == 0 ? try firstEntries(of: opened) : []
@@ -373,7 +372,10 @@ final class NodeStartup: @unchecked Sendable {
           + "start each node with its own directory")
     }
     // A sole voter writes the next configuration itself, and no peer could keep it from leading.
+    // A node that may only have lost that entry does not campaign.
     if case .known(_, _, let settled)? = options.origin, status.configuration.index < settled,
+      status.lossRecord == nil,
+      status.last.index < settled || !member.node.mayHaveOutdatedConfiguration,
       members.filter(\.suffrage.votes).map(\.incarnation) == [member.node.incarnation]
     {
       return fail(

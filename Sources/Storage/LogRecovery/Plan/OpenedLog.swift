@@ -62,6 +62,7 @@ package struct OpenedLog: Sendable {
   /// The newest valid record that recovery found in the watermark file.
   package var watermark: WatermarkRecord?
   package var clusterName: ClusterName?
+  package var isSoleVoter = false
 }
 
 /// Options for recovering or creating a log.

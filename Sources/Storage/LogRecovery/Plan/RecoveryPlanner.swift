@@ -84,7 +84,8 @@ struct RecoveryPlanner {
       reserveBytes: evidence.files.first {
         $0.name == DirectoryEvidence.FileNames.reserve && $0.isRegular
       }?.size, removed: removableSegments, isClusterMember: isMember,
-      watermark: evidence.watermark.record, clusterName: votes.clusterName)
+      watermark: evidence.watermark.record, clusterName: votes.clusterName,
+      isSoleVoter: votes.isSoleVoter)
   }
 
   /// Applies a change to the planned manifest state. An invalid change is a bug in the planner and

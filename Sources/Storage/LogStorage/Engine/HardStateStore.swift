@@ -13,13 +13,13 @@ struct HardStateStore: ~Copyable {
   struct Contents {
     var hardState: HardState
     var lossRecord: LossRecord?
+    var isSoleVoter: Bool
   }
 
   /// The contents that are durable in both files.
   private(set) var stored: Contents
-  /// The contents that the files will have after all queued writes. A request changes either the
-  /// hard state or the loss record, but each write stores both. This property supplies the value
-  /// that the request does not change.
+  /// The contents that the files will have after all queued writes. A request changes one value,
+  /// but each write stores all of them.
   private var requested: Contents
   private var generation: UInt64
   /// The generation of the last write that succeeded in both files.
@@ -30,7 +30,8 @@ struct HardStateStore: ~Copyable {
   private let clusterName: ClusterName?
 
   init(_ opened: OpenedLog) {
-    let contents = Contents(hardState: opened.hardState, lossRecord: opened.lossRecord)
+    let contents = Contents(
+      hardState: opened.hardState, lossRecord: opened.lossRecord, isSoleVoter: opened.isSoleVoter)
     stored = contents
     requested = contents
     generation = opened.voteGeneration
@@ -60,6 +61,11 @@ struct HardStateStore: ~Copyable {
     return requested
   }
 
+  /// Returns the contents to queue for writing, or `nil` if they are unchanged.
+  mutating func request(isSoleVoter: Bool) -> Contents? {
+    exchange(&requested.isSoleVoter, with: isSoleVoter) == isSoleVoter ? nil : requested
+  }
+
   /// Returns the steps that store `contents`. Only one such write may be in flight.
   ///
   /// The first vote file is synced before the second is written, so a crash can tear at most one of
@@ -68,10 +74,11 @@ struct HardStateStore: ~Copyable {
   func steps(storing contents: Contents, group: UID, incarnation: UID, manifestEdit: UInt64)
     -> [DiskStep]
   {
-    let vote = VoteFile(
+    var vote = VoteFile(
       generation: generation + 1, state: contents.hardState, incarnation: incarnation, group: group,
       lossRecord: contents.lossRecord, isClusterMember: isClusterMember,
       manifestEdit: isClusterMember ? manifestEdit : 0, clusterName: clusterName)
+    vote.isSoleVoter = contents.isSoleVoter
     if needsRewrite { return RecoveryPlan.replaceVotes(named: VoteFile.names, with: vote) }
     return RecoveryPlan.overwriteVotes(with: vote)
   }

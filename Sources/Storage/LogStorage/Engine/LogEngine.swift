@@ -487,6 +487,12 @@ package struct LogEngine: ~Copyable {
     return enqueue(hardStateStore.request(lossRecord: lossRecord))
   }
 
+  /// Queues a write of `VoteFile.isSoleVoter` if that changes. Later entries are written after it.
+  package mutating func save(isSoleVoter: Bool) throws(LogError) {
+    try requireOpen()
+    if let contents = hardStateStore.request(isSoleVoter: isSoleVoter) { _ = enqueue(contents) }
+  }
+
   private mutating func enqueue(_ contents: HardStateStore.Contents) -> Ticket {
     let ticket = makeTicket()
     queue.append(.hardState(contents, ticket))

@@ -65,7 +65,7 @@ extension Assessment {
     }
     if isOnlyMember {
       let advice =
-        "the cluster has no other member, so put back the original files if they still exist "
+        "the cluster has no other voter, so put back the original files if they still exist "
         + "(not older copies), or "
       guard recovery?.log.isSnapshotMissing != true else {
         return NextStep(advice + "restore a backup")

@@ -217,7 +217,7 @@ extension Cluster {
   /// unless the node has lost data that no peer can supply.
   func handleFatalCorruption(_ failure: String, _ member: SimulatedMember) {
     let isAlone = [member.configuration, oracle.appliedConfiguration].contains {
-      $0.members.map(\.id) == [member.id]
+      $0.members.filter(\.suffrage.votes).map(\.id) == [member.id]
     }
     guard isAlone && member.mayHaveLossRecord || hasIrreplaceableEntry(member) else {
       return oracle.recordViolation("node \(member.id) \(failure)\(member.damageSummary)")
