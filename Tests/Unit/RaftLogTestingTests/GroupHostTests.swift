@@ -878,6 +878,44 @@ import Testing
     }
   }
 
+  @Test func hostThatKnowsOfItsRollbackDoesNotServeAnOldSoleVoter() async throws {
+    try await withHosts(members: [1]) { hosts in
+      let old = hosts.platform(of: 1).disks.mapValues { $0.afterProcessCrash() }
+      try hosts.restart(1)
+      hosts.kill(3)
+      try await hosts[1].setMembers(of: "a", to: [1, 2])
+      hosts.kill(1)
+      hosts[disksOf: 1] = old
+      try hosts.restart(1)
+      try await hosts.sleep(for: .seconds(30))
+      #expect((try? await hosts[1].group("a")) == nil)
+    }
+  }
+
+  @Test(arguments: [false, true]) func founderThatLosesAChangeOfMembersRepairsItself(
+    losesFiles: Bool
+  ) async throws {
+    try await withHosts(members: [1], configure: { $0.options.snapshots = SnapshotPolicy() }) {
+      hosts in
+      try await hosts[1].setMembers(of: "a", to: [1, 2, 3])
+      let path = try await hosts[1].group("a")!.configuration.directory
+      try await hosts.sleep(for: .seconds(5))
+      hosts.kill(1)
+      let disk = hosts[disksOf: 1][path]!
+      if losesFiles {
+        for file in try disk.list() where SegmentName(file.name) != nil || file.name == "watermark"
+        {
+          try disk.remove(file.name)
+        }
+      } else {
+        for _ in 0..<4 { try corrupt(Bytes("host-2"), on: disk) }
+      }
+      try hosts.restart(1)
+      try await hosts.sleep(for: .seconds(30))
+      #expect(try await entryCount(hosts[1]) == 1)
+    }
+  }
+
   @Test func stuckMovesDelayNeitherOtherMovesNorDeletions() async throws {
     try await withHosts(members: [1]) { hosts in
       for i in 0..<30 { try await hosts[1].create("g\(i)", members: [1]).append([1]) }

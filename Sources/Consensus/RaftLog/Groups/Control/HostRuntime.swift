@@ -21,6 +21,8 @@ final class HostRuntime: Sendable {
     /// Whether the log of the directory group was missing.
     var isRejoining = false
     var isRemoved = false
+    /// Whether a peer has seen a later state of this host's replica of the directory group.
+    var isRolledBack = false
     /// Describes the replicas that have yet to become voters after the start.
     var unjoined: String? = "the replicas have yet to be checked"
     var changes: [NodeID: Gate] = [:]
@@ -376,15 +378,20 @@ final class HostRuntime: Sendable {
     }
   }
 
-  /// Why this host may be an old copy of itself: the directory group works, but has not updated it.
+  /// Why this host may be an old copy of itself: the directory group has not updated it, although that
+  /// works or has found it to be inconsistent.
   var doubt: String? {
     guard !state.withLock({ $0.hasEverCaughtUp }),
       network.loads.values.contains(where: \.hasDirectoryLeader)
+        || state.withLock({ $0.isRolledBack })
+        || (supervisor(of: 0)?.failure as? NodeError)?.code == .inconsistent
     else { return nil }
     return
       "this host lacks the current list of groups; if that persists and the disk has space, move "
       + "\(disk.path(of: .directory)) away and restart the host"
   }
+
+  func recordRollback() { state.withLock { $0.isRolledBack = true } }
 
   var isRemoved: Bool { state.withLock { $0.isRemoved } }
 

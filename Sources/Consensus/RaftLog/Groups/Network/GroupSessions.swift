@@ -270,6 +270,9 @@ final class GroupSessions: @unchecked Sendable {
       try Self.require(hello.identity.id, is: host)
       try delegate.validateHandshake(hello, at: session.addresses[0])
     } catch {
+      if replica.group == .directory, case .rolledBack? = error as? HandshakeError {
+        replica.runtime.recordRollback()
+      }
       send(.close, in: session)
       return didEnd(session, refusal: "\(error)")
     }
