@@ -132,7 +132,7 @@ public struct SpaceReport: Hashable, Sendable {
     // A deletion helps only through reclamation, so it must leave the room that this still has.
     case .deletion
     where bytes > limit / 3 && cost > promised + stepBytes / 2 && promisedBytes > 2 * stepBytes:
-      return .tooLarge(limit: promised > stepBytes ? limit : limit / 3)
+      return .tooLarge(limit: promised > stepBytes && bytes > limit ? limit : limit / 3)
     case .delivery, .claim, .deletion, .reset:
       guard promised > 0 else {
         if use == .reset, pendingBytes + cost <= unusedBytes + Self.resetBytes {
