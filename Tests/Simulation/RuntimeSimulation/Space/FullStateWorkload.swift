@@ -77,13 +77,17 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
   }
 
   @discardableResult
-  private func delete(_ count: UInt8, padding: String = "", on node: Node) async -> Bool {
+  private func delete(
+    _ count: UInt8, padding: String = "", on node: Node, mayExceedStep: Bool = false
+  ) async -> Bool {
     do {
       _ = try await node.perform(Bytes([UInt8(ascii: "-"), count] + padding.utf8))
       return true
     } catch {
       let leader = oracle.leaders.max { $0.key < $1.key }?.value ?? 0
-      if error.code == .storage || error.code == .tooLarge, !disks.isSmaller(leader) {
+      if error.code == .storage || error.code == .tooLarge && !mayExceedStep,
+        !disks.isSmaller(leader)
+      {
         oracle.recordViolation("a deletion failed: \(error)")
       }
       return false
@@ -94,7 +98,10 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
     let node = cluster.nodes[cluster.randomNode(&random)]
     switch random.next(below: 8) {
     case 0: await delete(3, on: node)
-    case 1: await delete(0, padding: random.text(bytes: 100_000), on: node)
+    // Under faults, the only quorum can include the smaller disk, whose step is at most 96 KiB.
+    case 1:
+      await delete(
+        0, padding: random.text(bytes: 100_000), on: node, mayExceedStep: disks.hasSmallerDisk)
     default: for _ in 0..<4 { _ = try? await node.perform(value(&random)) }
     }
   }

@@ -87,12 +87,17 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
 
   /// Sends a pipeline, and returns its replies. Those that `mayBeFull` does not excuse are checked.
   @discardableResult
-  private func send(_ commands: [[String]], to node: NodeID, mayBeFull: Bool = false) async
+  private func send(
+    _ commands: [[String]], to node: NodeID, mayBeFull: Bool = false, mayBeTooLarge: Bool = false
+  ) async
     -> [Reply?]
   {
     let firstTerm = oracle.leaders.keys.max() ?? 0
     let replies = await servers.request(commands, to: node)
     for (command, reply) in zip(commands, replies) {
+      if mayBeTooLarge, case .error(let text)? = reply, text.hasPrefix("ERR request too large") {
+        continue
+      }
       guard !mayBeFull, reply?.isError("MISCONF") == true || reply?.isError("ERR") == true,
         // A leader whose writes fail steps down, but it rejects all requests until then. The reply
         // can arrive after its term.
@@ -157,10 +162,14 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   }
 
   /// Sends deletions that free nothing, either as one large command or as many small ones.
-  private func deleteNothing(on node: NodeID, _ random: inout SplitMix64) async {
+  private func deleteNothing(
+    on node: NodeID, _ random: inout SplitMix64, mayExceedStep: Bool = false
+  ) async {
     let counts = random.oneIn(2) ? [100] : [1, 1, 1, 1, 1, 1]
     for count in counts {
-      await send([["DEL"] + (0..<count).map { _ in random.text(bytes: 1000) }], to: node)
+      await send(
+        [["DEL"] + (0..<count).map { _ in random.text(bytes: 1000) }], to: node,
+        mayBeTooLarge: mayExceedStep && count > 1)
     }
   }
 
@@ -246,8 +255,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     switch random.next(below: 12) {
     case 0..<7: for _ in 0..<4 { _ = await append(to: node, &random) }
     case 7: await createGroups(on: node)
-    case 8: await deleteNothing(on: node, &random)
-    // Under faults, the only quorum can include the smaller disk.
+    // Under faults, the only quorum can include the smaller disk, whose step is at most 96 KiB.
+    case 8: await deleteNothing(on: node, &random, mayExceedStep: disks.hasSmallerDisk)
     case 9: await work(on: node, mayBeFull: disks.hasSmallerDisk)
     case 10 where hasIdleGroups: await readWithoutAcknowledging(on: node, &random)
     default: await send([["XTRIM", "other", "MAXLEN", "\(random.next(below: 500))"]], to: node)
