@@ -107,27 +107,21 @@ import Testing
 }
 
 @Suite struct TruncationHistoryTests {
-  /// `lowest(since:)` must not report that more of the log survived a series of truncations than
-  /// actually did. It may report a lower index than the true one, because the history merges old
-  /// records to bound its size.
-  @Test func reportedIndexNeverExceedsLowestTruncation() {
+  @Test func reportedIndexIsTheLowestTruncationSinceTheMark() {
     let history = TruncationHistory()
-    var all: [LogIndex] = []
+    var (all, marks) = ([LogIndex](), [TruncationHistory.Mark]())
     var random = SeededGenerator(seed: 3)
     for i in 0..<500 {
       // Use mostly increasing indices, so that few truncations supersede earlier ones.
-      let index = LogIndex(i * 10) + random.next() % 100
-      history.record(after: index)
-      all.append(index)
+      all.append(LogIndex(i * 10) + random.next() % 100)
+      marks.append(history.mark)
+      history.record(after: all[i])
       #expect(history.count == all.count)
-      for known in [0, all.count / 2, all.count - 1] {
-        let lowest = all[known...].min()!
-        #expect(history.lowest(since: known).map { $0.lastIndex <= lowest } == true)
+      for known in [0, all.count / 2, i] {
+        var mark = marks[known]
+        #expect(history.advance(&mark) == all[known...].min())
+        #expect(history.advance(&mark) == nil && mark.count == all.count)
       }
-      let exact = history.lowest(since: all.count - 1)
-      #expect(exact?.lastIndex == index)
-      #expect(exact?.count == all.count)
-      #expect(history.lowest(since: all.count) == nil)
     }
   }
 }

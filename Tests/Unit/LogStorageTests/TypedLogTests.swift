@@ -79,6 +79,24 @@ import Testing
     #expect(try await entries.next() == nil)
   }
 
+  @Test func finiteReadIgnoresManyTruncationsBeyondItsEnd() async throws {
+    try await log.base.start(at: 11)
+    try await log.append(contentsOf: 1...2)
+    var entries = log.entries().makeAsyncIterator()
+    for index in 12..<100 as Range<LogIndex> {
+      try await log.base.replace(after: index, with: [Bytes("5"), Bytes("6")])
+    }
+    for value in [1, 2, nil] { #expect(try await entries.next()?.value == value) }
+  }
+
+  @Test func finiteReadFailsIfTheLogRestartsAfterIt() async throws {
+    try await log.append(contentsOf: 1...2)
+    var entries = log.entries().makeAsyncIterator()
+    try await log.trim(before: 3)
+    try await log.base.start(at: 11)
+    #expect(await logError { try await entries.next() }?.code == .trimmed)
+  }
+
   @Test func trimmedReadReportsFirstIndex() async throws {
     try await log.append(contentsOf: 1...3)
     try await log.trim(before: 0)

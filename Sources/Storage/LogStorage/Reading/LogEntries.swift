@@ -16,8 +16,8 @@ import Synchronization
 /// sequence has already delivered deleted entries, it rewinds and delivers their replacements.
 ///
 /// To detect a rewind, watch for an entry whose index repeats or decreases. Then discard the
-/// entries that you received earlier with that index or a higher one. The sequence may rewind
-/// further than the truncation requires, but never past its starting index.
+/// entries that you received earlier with that index or a higher one. The sequence never rewinds
+/// past its starting index.
 public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
   /// The type of the values that the sequence delivers.
   public typealias Element = LogEntry<Value>
@@ -46,20 +46,20 @@ public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
     private var startTime: LogTime?
     private var buffer: [Entry] = []
     private var position = 0
-    /// The log's truncation count when the iterator last checked for truncations.
-    private var truncationCount: Int
+    /// When the iterator last checked for truncations.
+    private var checked: TruncationHistory.Mark
 
     init(_ entries: LogEntries) {
       log = entries.log
       codec = entries.codec
-      let (history, count, first, last, snapshot) = entries.log.driver.state.withLock {
+      let (history, mark, first, last, snapshot) = entries.log.driver.state.withLock {
         (
-          $0.engine.truncationHistory, $0.engine.truncationCount, $0.engine.firstIndex,
+          $0.engine.truncationHistory, $0.engine.truncationHistory.mark, $0.engine.firstIndex,
           $0.engine.writtenIndex, entries.log.snapshotIndex ?? 0
         )
       }
       self.history = history
-      truncationCount = count
+      checked = mark
       lastIndex = entries.follows ? nil : last
       startIndex =
         switch entries.start {
@@ -108,7 +108,7 @@ public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
     /// Waits for the next entry or a truncation. Returns `false` on close or graceful shutdown.
     private func waitForEntry() async throws(LogError) -> Bool {
       let driver = log.driver
-      let condition = WaitCondition.readable(next, truncations: truncationCount)
+      let condition = WaitCondition.readable(next, truncations: checked.count)
       let state = Mutex<(waiter: WaiterTable.Registration?, isInterrupted: Bool)>((nil, false))
       let result: Result<Void, LogError> = await withTaskCancellationOrGracefulShutdownHandler {
         await withCheckedContinuation { continuation in
@@ -135,19 +135,19 @@ public struct LogEntries<Value: Sendable>: AsyncSequence, Sendable {
     private mutating func fill() throws(LogError) {
       position = 0
       buffer = []
-      guard history.count == truncationCount else { return }
+      guard history.count == checked.count else { return }
       do throws(LogError) {
-        buffer = try log.read(next...(lastIndex ?? .max))
+        // Empty payloads never reach the limit in bytes.
+        buffer = try log.read(next...Swift.min(lastIndex ?? .max, next + 65_535))
       } catch {
-        if history.count == truncationCount { throw error }
+        if history.count == checked.count { throw error }
       }
     }
 
     /// Discards the buffer if the log has been truncated since the last check. If the iterator has
     /// already delivered deleted entries, it also rewinds to deliver their replacements.
     private mutating func rewindIfTruncated() {
-      guard let (last, count) = history.lowest(since: truncationCount) else { return }
-      truncationCount = count
+      guard let last = history.advance(&checked) else { return }
       lastIndex = lastIndex.map { Swift.min($0, last) }
       if next > last { next = Swift.max(startIndex, last + 1) }
       position = 0

@@ -29,8 +29,7 @@ final class SegmentedLogReader: Sendable {
     var entries: [Entry] = []
     var bytes = 0
     var next = first
-    // The log's truncation count when this read last checked for truncations.
-    var truncations = driver.state.withLock { _ in history.count }
+    var checked = driver.state.withLock { _ in history.mark }
     repeat {
       var chunk: (entries: [Entry], isLast: Bool) = ([], false)
       do throws(LogError) {
@@ -38,13 +37,11 @@ final class SegmentedLogReader: Sendable {
           next...max(next, last), bytesLeft: bytesMax - bytes, atLeastOne: entries.isEmpty)
       } catch {
         // Retry if a concurrent truncation may have caused the error.
-        guard history.count != truncations else { throw error }
+        guard history.count != checked.count else { throw error }
       }
       entries += chunk.entries
       bytes += chunk.entries.reduce(0) { $0 + $1.payload.count }
-      if let (lastRetained, count) = driver.state.withLock({ _ in history.lowest(since: truncations)
-      }) {
-        truncations = count
+      if let lastRetained = driver.state.withLock({ _ in history.advance(&checked) }) {
         if let end = entries.firstIndex(where: { $0.index > lastRetained }) {
           entries.removeSubrange(end...)
           bytes = entries.reduce(0) { $0 + $1.payload.count }
