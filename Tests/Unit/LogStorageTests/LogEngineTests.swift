@@ -72,6 +72,20 @@ import Testing
     #expect(throws: LogError.self) { try fixture.append("later") }
   }
 
+  /// A backup may have copied the failed write before it was erased.
+  @Test func indexOfAFailedWriteIsReusedInANewEpoch() throws {
+    let fixture = try EngineFixture()
+    _ = try fixture.append("failed")
+    let (job, old) = (try fixture.requireWriterJob(), fixture.engine.epochs.epoch(at: 1))
+    let error = StorageError(.write, path: "wal", errno: .noSpace)
+    fixture.engine.completed(job.id, StepFailure(step: job.steps[0], error: error), now: .zero)
+    while try fixture.driver.runNextJob(of: &fixture.engine) {}
+    _ = try fixture.append("acknowledged")
+    while try fixture.driver.runNextJob(of: &fixture.engine) {}
+    #expect(fixture.engine.durableIndex == 1)
+    #expect(fixture.engine.epochs.epoch(at: 1) != old)
+  }
+
   /// A sync that fails with `ENOSPC` poisons the log. As with `EIO`, it is unknown which data
   /// reached the disk.
   @Test func diskFullDuringSyncPoisonsLog() throws {

@@ -48,6 +48,7 @@ extension LogEngine {
       didSyncChanges(through: ordinal, now: now)
     case .roll(let record, let update):
       commitManifest(update)
+      epochs = manifest.epochs
       syncCount += 1
       endActiveSegment()
       if appender.isEnding || !isClusterMember { dropCompactedSegments() }
@@ -71,7 +72,7 @@ extension LogEngine {
       epochs = manifest.epochs
       manifestWriter.didResetLog()
       tailCache.truncate(after: 0)
-      truncationHistory.record(after: 0)
+      truncationHistory.record(after: min(writtenIndex, record.previousIndex))
       writeProgress.didMoveEnd(to: record.previousIndex)
       writeProgress.didPersistRequests(through: ticket)
       activate(record)

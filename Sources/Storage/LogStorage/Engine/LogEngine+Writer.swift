@@ -254,9 +254,11 @@ extension LogEngine {
     let record = makeSegmentRecord(
       firstIndex: appender.end.index + 1, previousTerm: appender.end.term,
       capacity: preallocated.bytes)
+    // A backup may have read a failed write, whose indices are now used again.
     let update = manifestWriter.prepare(
       [.ended(appender.record.uid, appender.end, hasDiscardedTail: false), .added(record)],
-      epochs: epochs)
+      epochs: appender.isTainted
+        ? epochsAfterTruncation(to: appender.end.index, frame: 0, of: record.uid) : epochs)
     // Sync the old segment first, because the edit declares all of its frames durable.
     var steps: [DiskStep] = appender.isSynced ? [] : [.sync(appender.fileName)]
     steps +=
