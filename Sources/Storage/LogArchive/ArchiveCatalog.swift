@@ -23,6 +23,8 @@ public struct ArchiveCatalog: Sendable {
   private var undoneStarts: [(base: ArchiveObject, end: LogIndex)] = []
   /// The highest boundary of a start in `bases`.
   private var trimmedIndex: LogIndex = 0
+  /// The index of the first damaged snapshot. From there on, a trimmed log lacks its state.
+  private var lostSnapshotIndex = LogIndex.max
   /// The indices of the usable entries.
   private var entries = RangeSet<LogIndex>()
   private(set) var damaged: Set<ArchiveObject> = []
@@ -60,7 +62,7 @@ public struct ArchiveCatalog: Sendable {
   mutating func select(_ epoch: UInt64) {
     (history.epoch, lineage) = (epoch, listing.lineage(of: epoch))
     (bases, trimmedIndex, entries, lastIndex) = ([], 0, RangeSet(), 0)
-    undoneStarts = []
+    (undoneStarts, lostSnapshotIndex) = ([], .max)
     for object in listing.objects { add(object) }
   }
 
@@ -85,7 +87,10 @@ public struct ArchiveCatalog: Sendable {
       trimmedIndex = bases.last { $0.kind == .start }?.previous.index ?? 0
     }
     if object.kind == .start { trimmedIndex = max(trimmedIndex, object.previous.index) }
-    guard !damaged.contains(object), object.size > 0 || object.kind == .start else { return }
+    guard !damaged.contains(object), object.size > 0 || object.kind == .start else {
+      if object.kind == .snapshot { lostSnapshotIndex = min(lostSnapshotIndex, object.last.index) }
+      return
+    }
     if object.isBase {
       bases.insert(object, at: bases.partitioningIndex { $0.rank > object.rank })
     } else {
@@ -153,7 +158,9 @@ public struct ArchiveCatalog: Sendable {
         bases.isEmpty ? .missing : .notRestorable, "the archive has no snapshot at or before it"
       )
     }
-    let gap = missingEntries(in: base.indices.lowerBound..<index + 1)[0]
+    guard let gap = missingEntries(in: base.indices.lowerBound..<index + 1).first else {
+      return (.corrupt, "the snapshot at index \(lostSnapshotIndex) is damaged")
+    }
     return (.missing, "the archive is missing \(RangeFormat.entries(ClosedRange(gap)))")
   }
 
@@ -205,7 +212,8 @@ public struct ArchiveCatalog: Sendable {
   private func points(from base: ArchiveObject) -> Range<LogIndex>? {
     let (first, ranges) = (base.indices.lowerBound, entries.ranges)
     let run = ranges[ranges.partitioningIndex { $0.upperBound > first }...].first
-    let end = run?.contains(first) == true ? run!.upperBound : first
+    var end = run?.contains(first) == true ? run!.upperBound : first
+    if base.kind == .start, first > 1 { end = min(end, lostSnapshotIndex) }
     return end > base.last.index ? base.last.index..<end : nil
   }
 }

@@ -60,6 +60,26 @@ import Testing
     }
   }
 
+  @Test func trimmedLogIsNotRestoredWithoutItsSnapshot() async throws {
+    let archive = try Archive(url: location)
+    try await SegmentedLog.withLog(at: dataDirectory) { log in
+      try await log.append(contentsOf: ["a".utf8, "b".utf8])
+      try await log.trim(before: 2)
+      try await archive.backUp(dataDirectory: dataDirectory)
+      try await log.saveSnapshot(1, through: log.append("c".utf8))
+    }
+    var catalog = try await archive.backUp(dataDirectory: dataDirectory).catalog
+    let snapshots = Array(catalog.objects.filter { $0.kind == .snapshot })
+    catalog.markDamaged(snapshots)
+    #expect(catalog.restorePoints == [2...2])
+    var restore = Restore(from: archive, catalog: catalog)
+    restore.index = 3
+    let error = await #expect(throws: ArchiveError.self) {
+      try await restore.run(dataDirectory: newDirectory)
+    }
+    #expect(error?.code == .corrupt)
+  }
+
   @Test func entriesThatShareContentKeepTheirSize() async throws {
     var (random, options) = (SplitMix64(seed: 1), LogOptions())
     (options.engine.batchBytesMax, options.engine.compression) = (4 << 20, .lz4)
