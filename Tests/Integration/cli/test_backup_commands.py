@@ -34,6 +34,13 @@ def source():
     return log
 
 
+@pytest.mark.parametrize("position", range(3))
+def test_dump_reports_an_empty_object_wherever_it_is(source, position):
+    entry_objects()[position].write_bytes(b"")
+    result = walinspect("dump", "archive", status=Exit.CORRUPT)
+    assert f"entries {3 * position + 1}-{3 * position + 3}" in result.stderr
+
+
 def test_backups_are_incremental_and_any_index_can_be_restored(source):
     before = source.fingerprint()
     assert "added 0 objects" in backup(source, to=f"file://{Path('archive').absolute()}").stdout

@@ -75,15 +75,7 @@ struct Dump: InspectCommand {
     let catalog = try archive.catalog(history.value)
     let progress = ProgressLine("dumping")
     var status = ExitStatus.clean
-    var end: LogIndex?
     for archived in catalog.archivedEntries(from: range.indices.lowerBound) {
-      if let end, end < range.indices.upperBound {
-        status = max(status, .corrupt)
-        try printer.report.flush()
-        Output.printDiagnostic(
-          "the archive is missing \(RangeFormat.entries(end + 1, archived.lowerBound - 1))")
-      }
-      end = archived.upperBound
       var next = archived.lowerBound
       let last = min(archived.upperBound, range.indices.upperBound)
       while next <= last {
@@ -104,8 +96,15 @@ struct Dump: InspectCommand {
         }
       }
     }
+    try printer.report.flush()
+    let end = catalog.lastIndex + 1
+    let first = catalog.objects.lazy.filter { $0.kind == .entries }.map(\.indices.lowerBound).min()
+    for gap in catalog.missingEntries(in: min(first ?? end, end)..<end)
+    where gap.overlaps(range.indices) {
+      status = max(status, .corrupt)
+      Output.printDiagnostic("the archive is missing \(RangeFormat.entries(ClosedRange(gap)))")
+    }
     if status == .clean {
-      try printer.report.flush()
       let archived = catalog.archivedEntries(from: 1)
       if keys.isActive, !range.isLimited, archived.first?.lowerBound != 1 {
         Output.printDiagnostic(
