@@ -131,7 +131,7 @@ struct BackupSource {
     }
     lastWrite = max(lastWrite, watermark?.commit ?? base)
     let members = recovery.configuration.members
-    isAlone = members.count == 1
+    isAlone = members.count == 1 || recovery.log.vote.isSoleVoter
     if recovery.lossRecord != nil || recovery.log.isSnapshotMissing {
       problems.append(
         "the node may have lost acknowledged entries after \(terms.lastIndex); back up another "

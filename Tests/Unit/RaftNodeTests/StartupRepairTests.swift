@@ -309,7 +309,17 @@ import Testing
     let sole = try SingleNodeFixture(Self.options, peers: hasLearner ? [learner] : [])
     while sole.node.roleKind != .leader { sole.fireTimer() }
     _ = sole.propose([Bytes("entry")])
-    for name in [segment, WatermarkRecord.fileName] { try sole.disk.remove(name) }
+    // Neither a start that ends after recovery nor a quorum recovery runs the node.
+    try sole.reopen()
+    let copy = SimulatedDisk()
+    _ = try QuorumRecovery(from: sole.disk)
+      .createCluster(1, at: "host:1", in: copy, options: Self.options, seed: 1, reporter: .silent)
+    for disk in [sole.disk, copy] {
+      for name in try disk.list().map(\.name)
+      where SegmentName(name) != nil || name == WatermarkRecord.fileName { try disk.remove(name) }
+    }
+    var recovery: NodeRecovery?
+    #expect(throws: LogError.self) { _ = try NodeOpener.dryRun(copy, recovery: &recovery) }
     let mutations = sole.disk.mutationCount
     #expect(throws: LogError.self) { try sole.reopen() }
     #expect(sole.disk.mutationCount == mutations)

@@ -61,6 +61,7 @@ package struct NewLog: ~Copyable {
     engine.limitSegments(toBytes: 0)
     var driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)
     if node != nil {
+      try engine.save(isSoleVoter: true)
       let ticket = try engine.save(HardState(term: term + 1))
       try driver.run(&engine, untilDurable: ticket)
     }

@@ -262,8 +262,11 @@ package struct Node: ~Copyable {
     var effects: [Effect] = []
     swap(&effects, &coreEffects)
     state.core.step(event, at: now, into: &effects)
+    // A damaged node keeps its record until it is repaired.
     let index = core.configurationIndex
-    if case let current = (index, index <= core.commitIndex), current != votersConfiguration {
+    if case let current = (index, index <= core.commitIndex), current != votersConfiguration,
+      !core.mayHaveOutdatedConfiguration
+    {
       votersConfiguration = current
       // This must precede an entry that adds a voter. If it fails, so does that entry.
       let isSoleVoter = core.isSoleVoter

@@ -240,7 +240,8 @@ package struct NodeRecovery: Sendable {
       .corrupt,
       "cannot open \(path): \(problems.joined(separator: "; ")). The cluster has no other voter to "
         + "repair it from, and the directory was not modified. Put back the original files if "
-        + "they still exist (not older copies), or \(alternative)",
+        + "they still exist (not older copies), or \(alternative)"
+        + (isAlone ? "" : ". If the cluster has a learner, recovering from it may lose less"),
       findings: findings.filter { $0.severity >= .corrupt })
   }
 }

@@ -246,11 +246,12 @@ struct RecoveryPlanner {
     // recovery uses the old file.
     let highest = files.map(\.generation).max() ?? 0
     let generation = highest < generationMax ? highest + 1 : 1
-    let vote = VoteFile(
+    var vote = VoteFile(
       generation: generation, state: hardState, incarnation: state.incarnation,
       group: state.group, lossRecord: lossRecord, isClusterMember: isMember,
       manifestEdit: evidence.vote?.manifestEdit ?? 0,
       clusterName: evidence.newestVote?.clusterName)
+    vote.isSoleVoter = evidence.vote?.isSoleVoter == true
     steps += RecoveryPlan.replaceVotes(evidence.votes, with: vote)
     return vote
   }
