@@ -112,6 +112,27 @@ import Testing
     #expect(try cluster.read(on: 4) { $0.value } == 3)
   }
 
+  @Test func replacementByANodeThatIsPromotedMeanwhileIsRejected() async throws {
+    var rejections = 0
+    for delay in stride(from: 500, to: 1300, by: 20) {
+      let cluster = try await makeCluster(nodes: 3)
+      let (leader, old) = (cluster[try cluster.leader()], try cluster.follower())
+      let address = cluster.address(of: 4)
+      stallStateMachine(of: cluster, seconds: 1)
+      cluster.setRoundTripDelay(.milliseconds(40))
+      let (wasJoining, isAccepted) = try await cluster.run {
+        try await leader.add(4, at: address)
+        try await cluster.sleep(for: .milliseconds(delay))
+        let isJoining = try await leader.status()?.members.last?.suffrage == .joining
+        return (isJoining, (try? await leader.add(4, at: address, replacing: old)) != nil)
+      }
+      cluster.advance(by: .seconds(3))
+      #expect(try await (suffrages(cluster)[old] == nil) == isAccepted)
+      if wasJoining, !isAccepted { rejections += 1 }
+    }
+    #expect(rejections > 0)
+  }
+
   @Test func replacementWaitsAcrossAChangeOfLeaderAndARestart() async throws {
     let cluster = try await makeCluster(nodes: 3)
     let (leader, old) = (try cluster.leader(), try cluster.follower())

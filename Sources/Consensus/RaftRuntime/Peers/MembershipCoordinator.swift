@@ -19,6 +19,14 @@ final class MembershipCoordinator: @unchecked Sendable {
     let replaced: NodeID?
     let reply: Reply<LogPosition>
 
+    /// Returns why the request does not apply to `members`, which can change during the handshake.
+    func conflict(with members: Configuration) -> ReplicatedLogError? {
+      if let replaced, members[replaced] == nil { return .notAMember(replaced) }
+      guard members.isVoter(address.id), replaced != nil || suffrage != .joining else { return nil }
+      return ReplicatedLogError(
+        .invalidRequest, "node \(address.id) is already a voter; give the new node an unused ID")
+    }
+
     /// Returns the change that adds the node. If the node is already a member, the change normally
     /// just updates its address. The exceptions are a request to replace another member and a
     /// request to add a non-learner as a learner.
@@ -185,12 +193,7 @@ final class MembershipCoordinator: @unchecked Sendable {
     if let problem = peer.wildcardProblem ?? localAddress?.wildcardProblem {
       throw ReplicatedLogError(.invalidRequest, problem)
     }
-    if let replaced = new.replaced, members[replaced] == nil { throw .notAMember(replaced) }
-    let mayBeAddressChange = new.replaced == nil && new.suffrage == .joining
-    guard mayBeAddressChange || !members.isVoter(peer.id) else {
-      throw ReplicatedLogError(
-        .invalidRequest, "node \(peer.id) is already a voter; give the new node an unused ID")
-    }
+    if let error = new.conflict(with: members) { throw error }
     if peer.id == localID {
       guard peer == localAddress else {
         throw ReplicatedLogError(
@@ -256,6 +259,7 @@ final class MembershipCoordinator: @unchecked Sendable {
       return pending.reply.fail(
         ReplicatedLogError(.notLeader, "this node is not a leader that has applied its log; retry"))
     }
+    if let error = pending.conflict(with: members) { return pending.reply.fail(error) }
     propose(.change([pending.change(for: peer, in: members)]), pending.reply)
   }
 

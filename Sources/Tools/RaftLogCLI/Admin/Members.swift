@@ -15,6 +15,7 @@ struct Members: ParsableCommand {
       Exit status:
          0  success
          2  a remaining voter has corruption that it could not repair
+         4  the addresses belong to different clusters
          5  the leader is unavailable, access was denied, or the outcome of the
             change is unknown
         65  the leader rejected the change
@@ -62,7 +63,7 @@ struct Members: ParsableCommand {
       let session = try MembershipSession(connection)
       let command = ["RAFT", "ADD", "\(node.id)", node.address] + (learner ? ["LEARNER"] : [])
       try session.submit(command)
-      if !learner { try session.waitUntilVoter(node.id) }
+      if !learner { try session.waitUntilVoter(node.id, allowsLearner: true) }
       return .clean
     }
   }
@@ -83,7 +84,7 @@ struct Members: ParsableCommand {
       let session = try MembershipSession(connection)
       try session.scrubVoters(beforeRemoving: old, for: node.id)
       try session.submit(["RAFT", "REPLACE", "\(old)", "\(node.id)", node.address])
-      try session.waitUntilVoter(node.id)
+      try session.waitUntilVoter(node.id, replacing: old)
       return .clean
     }
   }

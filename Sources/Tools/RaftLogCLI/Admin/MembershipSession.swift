@@ -10,8 +10,10 @@ import RaftLogToolSupport
 ///
 /// A change is retried only after a `CLUSTERDOWN` error reply, which guarantees that the change had
 /// no effect.
-struct MembershipSession {
+final class MembershipSession {
   private let client: AdminClient
+  /// The first report that named a cluster.
+  private var first: NodeStatusReport?
   /// How long to wait for a leader.
   private static let leaderTimeout = Duration.seconds(15)
   /// How long to wait for a new member that neither applies entries nor receives a file.
@@ -28,7 +30,7 @@ struct MembershipSession {
     while true {
       let leader = try findLeader()
       let result = Result { () throws(ClientError) in
-        try blocking { () async throws(ClientError) in
+        try blocking { [client] () async throws(ClientError) in
           try await client.send(command, to: leader.node, timeout: .seconds(60))
         }
       }
@@ -54,12 +56,12 @@ struct MembershipSession {
     let members = try members()
     guard Set([id, successor ?? id]).isSubset(of: members.map(\.id)) else { return }
     let voters = members.filter { $0.fields["suffrage"] == "voter" || $0.id == successor }
-    let (listed, progress) = (blocking { await client.fetchStatuses() }, ProgressLine("scrubbing"))
+    let (listed, progress) = (try fetch { await $0.fetchStatuses() }, ProgressLine("scrubbing"))
     for (voter, fields) in voters where voter != id && fields["responsive"] != "no" {
       let advertised = fields["client"].flatMap { PeerAddress("\(voter)=\($0)") }
       let report =
-        listed.first { $0["id"] == "\(voter)" }
-        ?? advertised.map { node in blocking { await client.fetchStatus(of: node) } }
+        try listed.first { $0["id"] == "\(voter)" }
+        ?? advertised.map { node in try fetch { [await $0.fetchStatus(of: node)] }[0] }
       guard let report, report.error == nil else {
         throw CommandFailure(
           .ioError, "cannot reach node \(voter) to scrub it; list its address in --at")
@@ -75,18 +77,31 @@ struct MembershipSession {
     }
   }
 
-  /// Waits until the node is a voter in the committed configuration. Returns early if the node's
-  /// suffrage is `learner`, because only `joining` members are promoted automatically.
-  func waitUntilVoter(_ id: NodeID) throws {
+  /// Waits until the node is a voter in the committed configuration. With `allowsLearner`, a
+  /// `learner` is no error, because adding a member only changes its address.
+  func waitUntilVoter(_ id: NodeID, replacing old: NodeID? = nil, allowsLearner: Bool = false)
+    throws
+  {
     let progress = ProgressLine("node \(id) is catching up")
     var (position, lastProgress) = ([String?](), ContinuousClock.now)
     while true {
       guard let member = try members().first(where: { $0.id == id }) else {
         throw CommandFailure(.ioError, "node \(id) was removed before it became a voter")
       }
-      if member.fields["suffrage"] == "voter" { break }
+      if member.fields["suffrage"] == "voter" {
+        // A new leader may have discarded the promotion.
+        let members = try waitUntilCommitted().members
+        guard members.contains(where: { $0.id == id && $0.fields["suffrage"] == "voter" }) else {
+          continue
+        }
+        guard let old, members.contains(where: { $0.id == old }) else { return }
+        throw CommandFailure(
+          .badInput, "node \(id) is a voter, but node \(old) is still a member; remove it")
+      }
       if member.fields["suffrage"] == "learner" {
-        return print("node \(id) is a learner; run `raftlog members promote \(id)` to promote it")
+        let advice = "node \(id) is a learner; run `raftlog members promote \(id)` to promote it"
+        guard allowsLearner else { throw CommandFailure(.badInput, advice) }
+        return print(advice)
       }
       // A node whose state machine is stuck keeps storing entries, so `match` is no sign of
       // progress.
@@ -104,13 +119,12 @@ struct MembershipSession {
       progress.show("\(member.fields["lag"] ?? "all") entries remaining")
       Pause.milliseconds(100)
     }
-    try waitUntilCommitted()
   }
 
   /// Waits until the leader has committed the entries that are in its log at the time of the call,
   /// which include the new configuration. Until then, the quorum may still depend on a member that
   /// is being replaced.
-  private func waitUntilCommitted() throws {
+  private func waitUntilCommitted() throws -> StatusFields {
     var last = LogIndex.max
     let deadline = ContinuousClock.now + Self.stallTimeout
     while true {
@@ -118,7 +132,7 @@ struct MembershipSession {
       func index(_ name: String) -> LogIndex { fields[name].flatMap { LogIndex($0) } ?? 0 }
       // A new leader may have a shorter log. Do not wait for entries that were discarded.
       last = min(last, index("last"))
-      if index("commit") >= last { return }
+      if index("commit") >= last { return fields }
       guard ContinuousClock.now < deadline else {
         throw CommandFailure(
           .ioError, "the change has not been committed for 60 seconds; check `raftlog status`")
@@ -127,11 +141,26 @@ struct MembershipSession {
     }
   }
 
+  /// Fails unless all reports of the session are from one cluster. Node IDs repeat among clusters.
+  private func fetch(_ body: @escaping @Sendable (AdminClient) async -> [NodeStatusReport]) throws
+    -> [NodeStatusReport]
+  {
+    let reports = blocking { [client] in await body(client) }
+    let splits = StatusTable([first].compactMap(\.self) + reports).splits
+    guard splits.isEmpty else {
+      throw CommandFailure(
+        .refused, "the nodes belong to different clusters; check --at and --advertise-client",
+        details: Array(splits.dropFirst()))
+    }
+    first = first ?? reports.first { $0["cluster"] != nil }
+    return reports
+  }
+
   private func findLeader() throws -> (node: PeerAddress, fields: StatusFields) {
     let deadline = ContinuousClock.now + Self.leaderTimeout
     let progress = ProgressLine("waiting for a leader")
     while true {
-      let reports = blocking { await client.fetchStatuses(untilLeader: true) }
+      let reports = try fetch { await $0.fetchStatuses(untilLeader: true) }
       if let leader = reports.first(where: \.isLeader), let fields = leader.fields {
         return (leader.node, fields)
       }

@@ -18,7 +18,7 @@ struct StatusTable {
   }
 
   /// Describes the clusters of the nodes, if there are several.
-  private var splits: [String] {
+  var splits: [String] {
     let clusters = Dictionary(grouping: nodes.filter { $0["cluster"] != nil }) { $0["cluster"]! }
     guard clusters.count > 1 else { return [] }
     return ["the nodes belong to different clusters, which do not share their data:"]
