@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import re
 import shlex
 import shutil
@@ -13,7 +14,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from harness.cluster import client_addresses, free_port
+from harness.cluster import Node, client_addresses, free_port
 from harness.log import Log
 from harness.process import REPOSITORY, Exit, raftlog, run, spawn, walinspect
 
@@ -149,6 +150,22 @@ def test_drill_proves_that_a_backup_restores(cluster, store):
     assert result.stdout.endswith("\n3\n") and "warning: keys" in result.stderr
 
 
+def test_member_that_joined_beside_a_removed_one_is_backed_up(cluster):
+    leader = cluster.start().leader()
+    old, new = Node(cluster, 4), Node(cluster, 5)
+    at = ["--at", client_addresses(cluster)]
+    for node in old, new:
+        node.start("--join", leader.peer_address, peers=[node])
+    raftlog("members", "add", old.member, *at)
+    # The new node passes through a configuration that lists only the old one, and asks it.
+    for key in range(40):
+        cluster.leader().call("SET", key, os.urandom(500_000))
+    raftlog("members", "remove", old.id, *at)
+    raftlog("members", "add", new.member, *at)
+    new.stop()
+    raftlog("backup", "--data", new.log, "--to", "archive")
+
+
 def test_restore_on_every_host_gives_no_second_cluster(cluster):
     leader = cluster.start().leader()
     raftlog("backup", "--data", leader.log, "--to", "archive")
@@ -165,6 +182,8 @@ def test_restore_on_every_host_gives_no_second_cluster(cluster):
     cluster.wait_until(lambda: other.try_call("SET", "key", 1), "the restored node runs")
     status = raftlog("status", "--at", client_addresses(cluster), status=Exit.INCOMPATIBLE)
     assert "different clusters" in status.stdout
+    at = client_addresses(cluster)
+    raftlog("members", "remove", other.id, "--at", at, status=Exit.INCOMPATIBLE)
     arguments = ["--data", leader.log, "--to", "archive", "--at", other.client_address]
     assert "belongs to" in raftlog("backup", *arguments, status=Exit.INCOMPATIBLE).stderr
 

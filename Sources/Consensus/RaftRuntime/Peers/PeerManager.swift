@@ -30,7 +30,9 @@ final class PeerManager: @unchecked Sendable {
   /// `time` minus the monotonic time, in milliseconds.
   private let timeOffset = Atomic<Int64>(0)
   /// Whether a peer has reported this node's removal since a leader last contacted this node.
-  private(set) var isReportedRemoved = false {
+  var isReportedRemoved: Bool { excludingConfiguration != nil }
+  /// The index of the configuration that the report names.
+  private var excludingConfiguration: LogIndex? {
     didSet { context?.step(.removalReported(isReportedRemoved)) }
   }
   /// The leader, if it has closed its connection and has sent nothing since.
@@ -101,6 +103,8 @@ final class PeerManager: @unchecked Sendable {
     stateLimits.update(member.node.status.configuration.configuration)
     updateClockBounds(of: member)
     updateConnections()
+    // A joining node passes through configurations that do not list it yet.
+    if index > excludingConfiguration ?? .max, isMember(identity) { excludingConfiguration = nil }
   }
 
   /// Reads this node's clock and repeats the handshakes. Call this periodically.
@@ -170,7 +174,7 @@ final class PeerManager: @unchecked Sendable {
   }
 
   func leaderChanged(to leader: NodeID?) {
-    if leader != nil { isReportedRemoved = false }
+    if leader != nil { excludingConfiguration = nil }
     disconnectedLeader = nil
     addresses.setLeader(leader)
     updateConnections()
@@ -290,7 +294,7 @@ extension PeerManager: PeerDelegate {
         }
         // A configuration that is older than this node's own says nothing about its membership.
         if hello.excludingConfiguration >= max(member.node.configurationIndex, 1) {
-          isReportedRemoved = true
+          excludingConfiguration = max(excludingConfiguration ?? 0, hello.excludingConfiguration)
         }
         // The event also ends the pause between repairs, which a periodic handshake must not do.
         if hello.observedTerm > (isFirstReply ? 0 : member.node.durableState.term) {
