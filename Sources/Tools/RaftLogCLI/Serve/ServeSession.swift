@@ -87,7 +87,8 @@ struct ServeSession: Sendable {
   /// Runs until a termination signal arrives or the node stops.
   func run(_ interrupts: InterruptHandler) throws {
     defer { host.messageQueue?.flushBlocking() }
-    let monitoring = server.map { _ in Task.detached { await memoryMonitor.run() } }
+    let monitoring =
+      server == nil && appender == nil ? nil : Task.detached { await memoryMonitor.run() }
     defer { monitoring?.cancel() }
     // Bind first, so that a node with an unusable address exits before it contacts its peers.
     let binding = Task.detached { try await bind() }
