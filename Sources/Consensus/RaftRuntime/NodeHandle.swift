@@ -135,6 +135,11 @@ package final class NodeHandle: Sendable {
       ?? false
   }
 
+  /// Call this on the event loop.
+  package func isVoter(_ peer: NodeID) -> Bool {
+    loop.stage.member?.node.status.configuration.configuration.isVoter(peer) == true
+  }
+
   /// Call this on the lane, not on the event loop.
   package func closeFiles(of lane: HostLane) { loop.io.closeFiles(of: lane) }
 

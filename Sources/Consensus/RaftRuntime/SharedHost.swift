@@ -14,6 +14,7 @@ package protocol SharedHost: NodeHost {
   func send(_ notice: SleepNotice, to peer: NodeID)
   func nodeDidChange(isAsleep: Bool)
   func nodeDidChange(_ leadership: Leadership)
+  func nodeWasRolledBack()
   /// Calls `NodeHandle.alarmDidFire` soon after the earliest time that was set since its last call.
   func setAlarm(at time: Duration)
   /// Returns the node's share of the disk and of the memory for cached entries, in bytes. A share

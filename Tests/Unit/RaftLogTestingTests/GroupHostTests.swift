@@ -889,6 +889,49 @@ import Testing
       try hosts.restart(1)
       try await hosts.sleep(for: .seconds(30))
       #expect((try? await hosts[1].group("a")) == nil)
+      hosts.kill(1)
+      hosts[disksOf: 1]["host1/directory"] = nil
+      for _ in 0..<2 {
+        try hosts.restart(1)
+        try await hosts.sleep(for: .seconds(10))
+        #expect((try? await hosts[1].group("a")) == nil)
+      }
+    }
+  }
+
+  @Test func oldCopyOfASoleVoterIsCheckedAfterItHasMetAMember() async throws {
+    try await withHosts(5, members: [1]) { hosts in
+      let old = hosts.platform(of: 1).disks.mapValues { $0.afterProcessCrash() }
+      try await hosts[1].setMembers(of: "a", to: [1, 2, 3])
+      try await hosts[1].group("a")!.append([2])
+      for id in hosts.hosts { hosts.kill(id) }
+      hosts[disksOf: 1] = old
+      for id in hosts.hosts {
+        try hosts.restart(id)
+        try await hosts.sleep(for: .seconds(10))
+      }
+      #expect(await code { try await hosts[1].group("a") } == .replicaFailed)
+      #expect(try await entryCount(hosts[2]) == 2)
+    }
+  }
+
+  @Test(arguments: ["x", "y"]) func newGroupDeletesNoForgottenGroup(name: String) async throws {
+    try await withHosts { hosts in
+      let old = hosts.hosts.map {
+        hosts.platform(of: $0).disks["host\($0)/directory"]!.afterProcessCrash()
+      }
+      try await hosts[1].provision("x", members: [3])
+      let path = try await hosts[3].group("x")!.configuration.directory
+      for (id, disk) in zip(hosts.hosts, old) {
+        hosts.kill(id)
+        hosts[disksOf: id]["host\(id)/directory"] = disk
+      }
+      for id in [1, 2] as [NodeID] { try hosts.restart(id) }
+      try await hosts[1].create(name, members: [1, 2])
+      try hosts.restart(3)
+      try await hosts.sleep(for: .seconds(30))
+      #expect(hosts.platform(of: 3).disks[path] != nil)
+      #expect(hosts[3].status()?.replicas.last?.state == .failed)
     }
   }
 

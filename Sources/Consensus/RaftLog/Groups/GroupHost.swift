@@ -195,7 +195,7 @@ public final class GroupHost<Node: HostableNode>: Service, Sendable {
   /// Deletes a group and its data. When the call returns, it accepts no more writes on any host.
   ///
   /// Half of the members must be running, or all of them during a move. The others delete their
-  /// replicas when they return.
+  /// replicas when they return. After 16,384 later deletions, they report them as unknown instead.
   ///
   /// - Throws: `invalidName` or `unknownGroup`.
   public func delete(_ name: String) async throws(GroupError) {

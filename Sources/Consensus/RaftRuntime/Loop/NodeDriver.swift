@@ -453,7 +453,9 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       reporter.incarnationMismatch(peer, incarnation)
     case .followerLostEntries(let peer, let acknowledged, let present):
       reporter.followerLostEntries(peer, acknowledged: acknowledged, present: present)
-    case .rolledBack(let witness): reporter.rolledBack(witness: witness)
+    case .rolledBack(let witness):
+      reporter.rolledBack(witness: witness)
+      (host as? any SharedHost)?.nodeWasRolledBack()
     case .diskFull(let error): reporter.diskFull(error)
     case .diskSpaceAvailable: reporter.diskSpaceAvailable()
     case .storageWarning(let error): reporter.storage.report(warning: error)

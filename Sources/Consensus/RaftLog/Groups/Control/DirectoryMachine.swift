@@ -23,7 +23,7 @@ struct DirectoryMachine: StateMachine, InitiallyEmpty {
       return Output(code: error.code.description, message: error.message)
     }
     switch command {
-    case .create(let name, _, _), .change(let name, _, _):
+    case .create(let name, _, _, _), .change(let name, _, _):
       runtime.directoryDidChange(name)
       return Output(generation: runtime.directory.withLock { $0.records[name]?.generation })
     default:

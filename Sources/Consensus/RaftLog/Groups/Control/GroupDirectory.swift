@@ -3,7 +3,8 @@ import Raft
 /// The state of the directory group: the hosts, and the record of each group.
 ///
 /// Invariants:
-/// - A generation is used once. One without a record is a tombstone; see `hasIssued`.
+/// - A generation is used once. Only its record or its tombstone lets a host delete a replica, because
+///   this state may have been rolled back.
 /// - A name is free again only once the replicas of its last group cannot form a quorum.
 /// - A host that is not draining remains, and the ID of a removed host is never used again.
 struct GroupDirectory: Codable, Sendable {
@@ -20,7 +21,8 @@ struct GroupDirectory: Codable, Sendable {
     case addHost(Host)
     case drain(NodeID, to: NodeID?, unreachable: [NodeID])
     case removeHost(NodeID)
-    case create(String, hosts: [NodeID], source: GroupRecord.Source?)
+    /// A random `gap` in the serials keeps a state that was rolled back from repeating a generation.
+    case create(String, hosts: [NodeID], source: GroupRecord.Source?, gap: UInt64?)
     case change(String, generation: UInt64, Change)
   }
 
@@ -55,8 +57,11 @@ struct GroupDirectory: Codable, Sendable {
   private(set) var records: [String: GroupRecord] = [:]
   /// See `GroupIdentity.serial`.
   private(set) var lastSerial: UInt64 = 0
-  /// The serials that may have been issued before this state was rolled back.
-  private var forgotten: [ClosedRange<UInt64>] = []
+  /// The generations of the last `tombstonesMax` deleted groups, or nil if there are none.
+  private var tombstones: [UInt64]?
+  private static let tombstonesMax = 16_384
+  /// Unused, but older snapshots have it.
+  private var forgotten: [ClosedRange<UInt64>]?
 
   /// The removed hosts that can be stopped.
   var releasedHosts: [NodeID] { removedHosts.filter { leavingHosts?.contains($0) != true } }
@@ -71,8 +76,7 @@ struct GroupDirectory: Codable, Sendable {
   }
 
   func hasIssued(_ group: GroupIdentity) -> Bool {
-    !isForeign(group) && group.serial <= lastSerial
-      && !forgotten.contains { $0.contains(group.serial) }
+    record(of: group) != nil || tombstones?.lastIndex(of: group.generation) != nil
   }
 
   /// The application's groups, oldest first.
@@ -90,8 +94,7 @@ struct GroupDirectory: Codable, Sendable {
     case .skip(let serial):
       guard serial > lastSerial else { return }
       // Hosts that are down may have even newer ones.
-      forgotten.append(lastSerial + 1...serial + 1 << 20)
-      lastSerial = forgotten.last!.upperBound
+      lastSerial = serial + 1 << 20
     case .addHost(let host):
       guard !removedHosts.contains(host.id) else {
         throw GroupError(.invalidRequest, "host \(host.id) was removed; use a new ID")
@@ -100,7 +103,8 @@ struct GroupDirectory: Codable, Sendable {
     case .drain(let host, let target, let unreachable):
       try drain(host, to: target, avoiding: unreachable)
     case .removeHost(let host): try remove(host)
-    case .create(let name, let members, let source): try create(name, on: members, from: source)
+    case .create(let name, let members, let source, let gap):
+      try create(name, on: members, from: source, gap: gap ?? 0)
     case .change(let name, let generation, let change):
       guard var record = record(of: GroupIdentity(name: name, generation: generation)) else {
         throw .unknownGroup(name)
@@ -116,7 +120,7 @@ struct GroupDirectory: Codable, Sendable {
   // MARK: Groups
 
   private mutating func create(
-    _ name: String, on members: [NodeID], from source: GroupRecord.Source?
+    _ name: String, on members: [NodeID], from source: GroupRecord.Source?, gap: UInt64
   )
     throws(GroupError)
   {
@@ -126,7 +130,7 @@ struct GroupDirectory: Codable, Sendable {
       return
     }
     try requireUsable(members)
-    lastSerial += 1
+    lastSerial += 1 + gap
     let generation = GroupIdentity(name: name, serial: lastSerial).generation
     var record = GroupRecord(name: name, generation: generation, hosts: members)
     if let source {
@@ -192,6 +196,8 @@ struct GroupDirectory: Codable, Sendable {
     var record = new
     if record.groupID == nil { record.replicas.removeAll { !new.hosts.contains($0.host) } }
     records[record.name] = record.isRetired ? nil : record
+    guard record.isRetired else { return }
+    tombstones = (tombstones ?? []).suffix(Self.tombstonesMax - 1) + [record.generation]
   }
 
   // MARK: Hosts

@@ -117,7 +117,10 @@ extension HostRuntime {
           .diskFull,
           "\(configuration.directory) has no space for another group; delete data or add space")
       }
-      generation = try await perform(.create(name, hosts: hosts, source: source), retries: true)
+      let gap = hasCreatedGroup.load(ordering: .relaxed) ? nil : loop.nextRandom() >> 51
+      generation = try await perform(
+        .create(name, hosts: hosts, source: source, gap: gap), retries: true)
+      hasCreatedGroup.store(true, ordering: .relaxed)
     }
     let group = GroupIdentity(name: name, generation: generation!)
     try await wait {

@@ -21,7 +21,8 @@ final class HostRuntime: Sendable {
     /// Whether the log of the directory group was missing.
     var isRejoining = false
     var isRemoved = false
-    /// Whether a peer has seen a later state of this host's replica of the directory group.
+    /// Whether a peer has seen a later state of this host's replica of the directory group, which
+    /// has not caught up since.
     var isRolledBack = false
     /// Describes the replicas that have yet to become voters after the start.
     var unjoined: String? = "the replicas have yet to be checked"
@@ -47,6 +48,8 @@ final class HostRuntime: Sendable {
   let opening = Promise<Void, Never>()
   /// Completed when the host begins to stop.
   let ending = Promise<Void, any Error>()
+  /// Whether this host has created a group since it started, and so since any rollback.
+  let hasCreatedGroup = Atomic(false)
   private let logger: Logger
   private let factory: Factory
   private let events: EventPublisher
@@ -114,6 +117,7 @@ final class HostRuntime: Sendable {
       let stored = try await hostLane.perform { [self] in
         let groups = try disk.open()
         if disk.has(.removed) { recordRemoval() }
+        if disk.has(.rolledBack) { recordRollback() }
         measureDisk(probes: true)
         return groups
       }
@@ -174,9 +178,16 @@ final class HostRuntime: Sendable {
   func measureDisk(probes: Bool) {
     if probes { disk.probe() }
     // The next probe repeats this after a failure.
-    if probes, isRemoved { try? disk.set(.removed) }
+    if probes { saveMarkers() }
     let free = platform.root.freeBytes
     budget.withLock { $0.record(freeBytes: free, floorBytes: disk.floor.bytes) }
+  }
+
+  private func saveMarkers() {
+    let (isRolledBack, hasCaughtUp) = state.withLock { ($0.isRolledBack, $0.hasCaughtUp) }
+    if isRemoved { try? disk.set(.removed) }
+    if hasCaughtUp { try? disk.clear(.rolledBack) }
+    if isRolledBack, !hasCaughtUp { try? disk.set(.rolledBack) }
   }
 
   // MARK: Replicas
@@ -259,6 +270,7 @@ final class HostRuntime: Sendable {
   func didFail(_ group: GroupIdentity, _ error: any Error) {
     logger(for: group).error("replica failed", metadata: ["error": "\(error)"])
     publish(.failed(group, error), about: group)
+    if group == .directory, (error as? NodeError)?.code == .inconsistent { recordRollback() }
     if group == .directory, supervisors.count == 1 { stop(error) }
   }
 
@@ -384,14 +396,17 @@ final class HostRuntime: Sendable {
     guard !state.withLock({ $0.hasEverCaughtUp }),
       network.loads.values.contains(where: \.hasDirectoryLeader)
         || state.withLock({ $0.isRolledBack })
-        || (supervisor(of: 0)?.failure as? NodeError)?.code == .inconsistent
     else { return nil }
     return
-      "this host lacks the current list of groups; if that persists and the disk has space, move "
-      + "\(disk.path(of: .directory)) away and restart the host"
+      "this host lacks the current list of groups; if that persists although a majority of the hosts "
+      + "runs and the disk has space, move \(disk.path(of: .directory)) away and restart the host"
   }
 
-  func recordRollback() { state.withLock { $0.isRolledBack = true } }
+  /// The doubt must outlast the log of the directory group, which the operator moves away.
+  func recordRollback() {
+    guard !state.withLock({ exchange(&$0.isRolledBack, with: true) }) else { return }
+    hostLane.submit { [self] in saveMarkers() }
+  }
 
   var isRemoved: Bool { state.withLock { $0.isRemoved } }
 
@@ -471,7 +486,7 @@ final class HostRuntime: Sendable {
       guard node.outcome == nil else {
         throw GroupError(.unavailable, "the directory group has stopped on this host")
       }
-      state.hasEverCaughtUp = true
+      (state.hasEverCaughtUp, state.isRolledBack) = (true, false)
       return !exchange(&state.hasCaughtUp, with: true)
     }
     if isFirst { directoryDidChange(nil) }

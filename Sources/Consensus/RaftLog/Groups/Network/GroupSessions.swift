@@ -270,15 +270,14 @@ final class GroupSessions: @unchecked Sendable {
       try Self.require(hello.identity.id, is: host)
       try delegate.validateHandshake(hello, at: session.addresses[0])
     } catch {
-      if replica.group == .directory, case .rolledBack? = error as? HandshakeError {
-        replica.runtime.recordRollback()
-      }
+      if case .rolledBack? = error as? HandshakeError { replica.nodeWasRolledBack() }
       send(.close, in: session)
       return didEnd(session, refusal: "\(error)")
     }
+    // A sole voter leads whatever its peers have.
+    if replica.node?.isVoter(host) == true { replica.state.withLock { $0.hasMetPeer = true } }
     guard !exchange(&session.isOpen, with: true) else { return }
     (session.backoff, session.refusal) = (Self.backoffMin, nil)
-    replica.state.withLock { $0.hasMetPeer = true }
     if let node = replica.node, node.isAffected(by: host, isConnected: true) { node.wake() }
   }
 

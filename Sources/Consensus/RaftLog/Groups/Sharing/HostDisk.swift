@@ -5,13 +5,14 @@ import Synchronization
 ///
 ///     HOST, LOCK           the format, the host's ID, and the lock for all groups
 ///     JOINED, REMOVED      exist once the host knows that it is a member, or was removed
+///     STALE                exists from the detection of a rollback until the host has caught up
 ///     probe, reserve       a sector that tests the disk, and space for deletions
 ///     directory/           the log of the directory group
 ///     NAME@GENERATION/     the log of a group
 ///     NAME@GENERATION.*    the application's files for that group
 ///     NAME@GENERATION~/    a log that is being deleted
 final class HostDisk: Sendable {
-  enum Marker: String { case joined = "JOINED", removed = "REMOVED" }
+  enum Marker: String { case joined = "JOINED", removed = "REMOVED", rolledBack = "STALE" }
 
   let floor: DiskFloor
   private let platform: any HostPlatform
@@ -75,6 +76,13 @@ final class HostDisk: Sendable {
     let name = marker.rawValue
     try executor.run([.create(name, zeros: 0), .sync(name), .syncDirectory(nil)])
     markers.withLock { $0.append(marker) }
+  }
+
+  func clear(_ marker: Marker) throws {
+    guard has(marker) else { return }
+    var executor = DiskExecutor(directory: root)
+    try executor.run([.remove(marker.rawValue), .syncDirectory(nil)])
+    markers.withLock { $0.removeAll { $0 == marker } }
   }
 
   func close() { state.withLock { $0.lock.take()?.release() } }

@@ -74,6 +74,8 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
 
   // MARK: SharedHost
 
+  func nodeWasRolledBack() { if group == .directory { runtime.recordRollback() } }
+
   var plan: (foundingVersion: Int?, hosts: [NodeID]) {
     let record = runtime.directory.withLock { $0.record(of: group) }
     return (record?.founders.compactMap(\.version).min(), record?.hosts ?? [])
