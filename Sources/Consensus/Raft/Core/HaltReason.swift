@@ -69,7 +69,8 @@ extension HaltReason: CustomStringConvertible {
         + "the cluster and check for a data directory that was copied, restored or wiped"
     case .conflictBelowCommit(let index, let commit):
       "the leader's entry \(index) conflicts with a committed entry (commit index \(commit)), so "
-        + "committed entries were lost; stop the cluster to prevent further loss"
+        + "committed entries were lost; stop the cluster to prevent further loss. If the leader "
+        + "runs on an old copy of its directory, restart only the other nodes"
     case .invariant(let detail):
       "Raft invariant violated: \(detail); this is a bug in raftlog"
     }

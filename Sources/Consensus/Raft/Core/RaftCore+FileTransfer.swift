@@ -25,6 +25,10 @@ extension RaftCore {
       server.send(.appendReply(reply), to: leader)
       return
     }
+    if case .snapshot(let info) = chunk.file, let index = server.log.conflictBelowCommit(with: info)
+    {
+      return halt(.conflictBelowCommit(index, commit: server.log.commit))
+    }
     // A segment from a larger disk could take the space of the snapshot that frees it. If it is
     // declined, the leader sends the entries with AppendEntries.
     let segmentBytesMax = min(server.options.segmentBytesMax, 2 * server.space.stepBytes)

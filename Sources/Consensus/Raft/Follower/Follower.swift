@@ -327,6 +327,13 @@ extension AppendRequest {
 }
 
 extension LogMetadata {
+  /// Returns the index of a committed entry that the snapshot's term or configuration contradicts.
+  func conflictBelowCommit(with snapshot: SnapshotInfo) -> LogIndex? {
+    let (last, change) = (snapshot.position, configurations.active(commit).index)
+    if last.index >= commit, last.term < terms.term(at: commit)! { return commit }
+    return snapshot.configuration.index < change && change <= last.index ? change : nil
+  }
+
   /// Returns the index of a committed entry that conflicts with `request`, if any.
   ///
   /// Such a conflict violates Leader Completeness: every leader must have all committed entries.

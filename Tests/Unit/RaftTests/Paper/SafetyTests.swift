@@ -117,6 +117,29 @@ import Testing
     #expect(cluster.node(1).terms.prefix(3) == [1, 1, 1])
   }
 
+  /// An old copy of a sole voter can lead in any term, with a history of its own.
+  @Test(arguments: [(2, 3, nil), (1, 3, 4), (3, 0, 3)] as [(Term, LogIndex, LogIndex?)])
+  func snapshotOfAnotherHistoryHaltsNode(_ term: Term, _ change: LogIndex, _ conflict: LogIndex?) {
+    let cluster = CoreCluster(logs: [[1], [1]])
+    func send(_ position: LogPosition, change: LogIndex) {
+      let members = cluster[1].configuration.configuration
+      let info = SnapshotInfo(
+        position: position,
+        configuration: ConfigurationEntry(index: change, configuration: members),
+        uid: UID(high: 1, low: position.index), bytes: 10)
+      let chunk = FileChunk(
+        file: .snapshot(info), offset: 0, bytes: 10,
+        epoch: ReplicationEpoch(boot: cluster.node(1).boot), firstContactIndex: 0)
+      var packet = CorePacket(envelope: Envelope(from: 2, to: 1, term: 9, .chunk(chunk)))
+      packet.state = CoreState(applied: position.index, chainHash: 1)
+      cluster.deliver(packet)
+    }
+    send(LogPosition(term: 2, index: 4), change: 3)
+    send(LogPosition(term: term, index: 9), change: change)
+    #expect(cluster[1].halt == conflict.map { .conflictBelowCommit($0, commit: 4) })
+    #expect(cluster[1].commit == (conflict == nil ? 9 : 4))
+  }
+
   /// The append has a term 1 entry at index 2, where the follower has a committed term 2 entry, so
   /// the follower halts. The `FuzzStep` fuzzer found this case.
   @Test func appendWithTermBelowCommittedEntryHaltsNode() {
