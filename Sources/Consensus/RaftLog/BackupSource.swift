@@ -55,9 +55,10 @@ struct BackupSource {
     let bytes = evidence.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }
     averageEntryBytes = Double(bytes) / Double(view.lastIndex + 2 - view.firstIndex)
     if isCluster { try readMember(scan) } else { try readStandalone(scan, in: directory) }
-    if Self.isOnRemovedHost(directory) {
+    if [.removed, .rolledBack].contains(where: { Self.host(of: directory, has: $0) }) {
       problems.append(
-        "the host was removed, so it lacks the group's later entries; back up a current member")
+        "the host was removed or rolled back, so it lacks the group's later entries; back up a "
+          + "current member")
     }
     if scan.findings.contains(where: { $0.verdict == .ambiguousTail }) {
       problems.append(
@@ -76,10 +77,11 @@ struct BackupSource {
     }
   }
 
-  /// A removed host runs none of its groups, so they do not learn of the removal.
-  private static func isOnRemovedHost(_ directory: any StorageDirectory) -> Bool {
+  /// A group's own files do not show what has happened to its host.
+  private static func host(of directory: any StorageDirectory, has marker: HostDisk.Marker) -> Bool
+  {
     directory is POSIXDirectory
-      && [HostDisk.Marker.removed.rawValue, POSIXDirectory.hostFileName].allSatisfy {
+      && [marker.rawValue, POSIXDirectory.hostFileName].allSatisfy {
         (try? POSIXDirectory(path: "\(directory.path)/..").open($0, .read)) != nil
       }
   }

@@ -140,6 +140,9 @@ package final class NodeHandle: Sendable {
     loop.stage.member?.node.status.configuration.configuration.isVoter(peer) == true
   }
 
+  /// Call this on the event loop.
+  package var isSoleVoter: Bool { loop.stage.member?.node.isSoleVoter == true }
+
   /// Call this on the lane, not on the event loop.
   package func closeFiles(of lane: HostLane) { loop.io.closeFiles(of: lane) }
 

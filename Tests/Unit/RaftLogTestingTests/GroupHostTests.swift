@@ -915,6 +915,31 @@ import Testing
     }
   }
 
+  @Test func oldCopyOfASoleVoterDoesNotLeadItsFormerLearner() async throws {
+    try await withHosts(5, members: [1]) { hosts in
+      let node = try await hosts[1].group("a")!
+      hosts.setRoundTripDelay(.milliseconds(20))
+      async let move = code { try await hosts[1].setMembers(of: "a", to: [2]) }
+      while try await node.status()?.members.count == 1 {
+        try await hosts.sleep(for: .milliseconds(1))
+      }
+      try await node.append([2])
+      let old = hosts.platform(of: 1).disks.mapValues { $0.afterProcessCrash() }
+      try #require(await node.status()?.members.last?.suffrage.votes == false)
+      #expect(await move == nil)
+      try await hosts[2].group("a")!.append([3])
+      try await hosts.sleep(for: .seconds(1))
+      for id in hosts.hosts { hosts.kill(id) }
+      hosts[disksOf: 1] = old
+      // Each start raises the term of the old copy.
+      for id in [1, 1, 1, 1, 1, 2, 3] as [NodeID] {
+        try hosts.restart(id)
+        try await hosts.sleep(for: .seconds(10))
+      }
+      #expect(try await entryCount(hosts[2]) == 3)
+    }
+  }
+
   @Test(arguments: ["x", "y"]) func newGroupDeletesNoForgottenGroup(name: String) async throws {
     try await withHosts { hosts in
       let old = hosts.hosts.map {

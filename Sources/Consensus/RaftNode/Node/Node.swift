@@ -508,6 +508,7 @@ extension Node {
   package var isSoleMember: Bool { repairer.isSoleMember(core) }
   /// The number of members in the active configuration.
   package var memberCount: Int { core.memberCount }
+  package var isSoleVoter: Bool { core.isSoleVoter }
   package var mayHaveOutdatedConfiguration: Bool { core.mayHaveOutdatedConfiguration }
   /// Returns the incarnation of a member in the active configuration, or `nil` for a non-member.
   package func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }

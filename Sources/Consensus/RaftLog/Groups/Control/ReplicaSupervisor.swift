@@ -193,6 +193,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
         return .zero
       }
       state.withLock { $0.uncheckedIndex = nil }
+      replica?.isChecked.store(true, ordering: .relaxed)
     }
     if record.awaitsSource(on: localID), node != nil || stored?.contents == .log {
       try await runtime.change(group, .takeSource)
@@ -246,6 +247,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
       opened.succeed(())
       self?.signal()
     }
+    replica.isChecked.store(record != nil || group == .directory, ordering: .relaxed)
     let origin = group == .directory ? nil : known?.origin ?? .unknown
     let node = try await lane.perform { [self, unstarted = unstarted.take()] in
       let node = try unstarted ?? runtime.makeNode(of: group, hasLog: contents == .log)

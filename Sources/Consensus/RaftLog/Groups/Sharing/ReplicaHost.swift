@@ -1,3 +1,4 @@
+import Synchronization
 import Logging
 
 /// The `NodeHost` of one replica: its share of a host's loops, threads, connections and budget.
@@ -23,6 +24,8 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
   let runtime: HostRuntime
   let idleTimeout: Duration?
   let state = BargingMutex(State())
+  /// Whether the log has been compared with a current record of the group.
+  let isChecked = Atomic(false)
   private let loop: any NodeHost
   private let startedAsImport: Bool
   /// Called when the node has opened its log, has become the leader or has stopped.
@@ -202,7 +205,10 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
   func connect(_ addresses: [PeerAddress]) { sessions.connect(addresses) }
   func disconnect(_ peer: NodeID) { sessions.disconnect(peer) }
   func send(_ notice: SleepNotice, to peer: NodeID) { sessions.send(notice, to: peer) }
-  func send(_ packet: Packet) -> Bool { sessions.send(packet) }
+  /// A sole voter needs no peer, and an old copy of one must not lead the members that replaced it.
+  func send(_ packet: Packet) -> Bool {
+    (isChecked.load(ordering: .relaxed) || node?.isSoleVoter != true) && sessions.send(packet)
+  }
   /// The network sends what it has whenever its loop gets to it.
   func flush() {}
   func announce() { sessions.announce() }
