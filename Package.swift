@@ -228,7 +228,7 @@ let package = Package(
     tests(
       "RaftLogTestingTests", "LogArchive", "LogBuffers", "LogFormat", "LogIO", "LogRecovery",
       "LogStorage", "Raft",
-      "RaftLog", "RaftLogTesting", "RaftNode", "SimulatedIO", "SimulatedStorage"),
+      "RaftLog", "RaftLogTesting", "RaftNode", "RaftRuntime", "SimulatedIO", "SimulatedStorage"),
     tests(
       "RaftSimulationTests", "LogBuffers", "LogFormat", "LogIO", "LogRecovery", "LogStorage",
       "RaftNode", "RaftSimulation", "SimulatedIO", "TestSupport", arguments),

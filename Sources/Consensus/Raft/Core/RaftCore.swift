@@ -127,6 +127,8 @@ public struct RaftCore: ~Copyable {
       server.fullSince = report.isFull ? server.fullSince ?? server.now : nil
     case .cleanerBlocked(let isBlocked): server.isCleanerBlocked = isBlocked
     case .applied(let index, let lastDataIndex):
+      // The state machine may have restored a snapshot that the halted core did not install.
+      if isHalted, index > min(server.log.commit, server.log.durable) { break }
       server.markApplied(through: index)
       server.appliedDataIndex = lastDataIndex
     case .fetched(let fetch, let last, let bytes):
