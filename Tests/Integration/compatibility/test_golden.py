@@ -20,6 +20,7 @@ DIGESTS = {
     "Integration/compatibility/golden/0.1.0": "0240e5152676e6b4",
     "Integration/compatibility/golden/format-1": "b8bc976bb60f5cf2",
     "Unit/LogStorageTests/Golden/version-2": "7b6df0458a30425b",
+    "Unit/RaftLogTests/Golden/0.1.0": "676c1c6967322a73",
     "Unit/RaftLogTests/Golden/version-2": "9a6f5987cb08dcae",
 }
 

@@ -324,6 +324,21 @@ import Testing
     #expect(try VoteFile(decoding: golden.span) == file)
   }
 
+  @Test func soleVotersFileMatchesGoldenBytes() throws {
+    let golden = try parseHex(
+      """
+      524c564f 54450001 69ec2482 02000000 0d000000 00000000 08000000 00000000 00000000
+      00000000 00000000 00000000 78695a4b 3c2d1e0f f0e1d2c3 b4a59687 efcdab89 67452301
+      10325476 98badcfe 000101 00..512
+      """)
+    var file = VoteFile(
+      generation: 13, state: HardState(term: 8), incarnation: Self.incarnation, group: Self.group,
+      isClusterMember: true)
+    file.isSoleVoter = true
+    #expect(hexDump(file.encoded()) == hexDump(golden))
+    #expect(try VoteFile(decoding: golden.span) == file)
+  }
+
   @Test func voteFileWithoutVoteMatchesGoldenBytes() throws {
     let golden = try parseHex(
       """

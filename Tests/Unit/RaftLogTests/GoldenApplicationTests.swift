@@ -17,7 +17,7 @@ import Testing
 /// files in `LogStorageTests`.
 @Suite struct GoldenApplicationTests {
   private static let root = URL(filePath: #filePath).deletingLastPathComponent()
-    .appending(path: "Golden/version-2").path
+    .appending(path: "Golden").path
   private static let outputPath = ProcessInfo.processInfo.environment["RAFTLOG_WRITE_GOLDEN"]
 
   private let scratch = TemporaryDirectory()
@@ -30,9 +30,9 @@ import Testing
     return options
   }
 
-  private func copy(_ name: String) throws -> String {
+  private func copy(_ name: String, of version: String = "version-2") throws -> String {
     let path = "\(scratch.path)/\(name)"
-    try FileManager.default.copyItem(atPath: "\(Self.root)/\(name)", toPath: path)
+    try FileManager.default.copyItem(atPath: "\(Self.root)/\(version)/\(name)", toPath: path)
     return path
   }
 
@@ -101,8 +101,8 @@ import Testing
     #expect(Set(new.map(\.id)).count == 3)
   }
 
-  @Test func hostKeepsItsGroups() async throws {
-    let path = try copy("host")
+  @Test(arguments: ["version-2", "0.1.0"]) func hostKeepsItsGroups(version: String) async throws {
+    let path = try copy("host", of: version)
     _ = try newestSnapshot(in: "\(path)/directory")
     let host = try await host(at: path)
     try await host.withRunning {
@@ -140,6 +140,8 @@ import Testing
     let path = "\(scratch.path)/host"
     let first = try await host(at: path, snapshotEntries: 1)
     try await first.withRunning {
+      try await first.create("tombstone", members: [1]).perform(1)
+      try await first.delete("tombstone")
       try await first.create("old", members: [1]).perform(1)
       try await first.create("deleted", members: [1]).perform(1)
     }
