@@ -25,6 +25,7 @@ package struct ArchiveWriter {
   private static let corruptionsMax = 1000
 
   private let archive: Archive
+  private let hasEarlierWriter: Bool
   /// The history that the log belongs to.
   package private(set) var catalog: ArchiveCatalog
   /// The error to report while the archive has another history, or has abandoned this one.
@@ -66,6 +67,7 @@ package struct ArchiveWriter {
         "\(archive.store.location) is the archive of another cluster or log (\(other), not "
           + "\(group)); use a new location, as is also required after a restore")
     }
+    hasEarlierWriter = listings[history] != nil
     (self.archive, catalog) = (archive, ArchiveCatalog(history, in: listings[history] ?? .init()))
   }
 
@@ -221,13 +223,16 @@ package struct ArchiveWriter {
       if base.kind == .start { return old.kind == .start && old.previous != base.previous }
       // Replicas write different files for the same state.
       return base.last == old.last && old.kind == .snapshot
-        ? !base.history.isCluster && base.checksum != old.checksum : base.rank > old.rank
+        ? !base.history.isCluster && (base.checksum != old.checksum || base.rank > old.rank)
+        : base.rank > old.rank
     }
     let added = base.flatMap { base in
       isUsable(base) && archived.map { isNew(base, $0) && replaces($0) } ?? true ? base : nil
     }
     let bases = [archived, added, fillsGaps ? catalog.bases.first : nil].compactMap(\.self)
-    let first = max(firstIndex, bases.map(\.indices.lowerBound).min() ?? 0)
+    // An earlier upload of the first base may still arrive, and must not be followed by a gap.
+    let startsAtOne = hasEarlierWriter && catalog.bases.isEmpty && firstIndex == 1
+    let first = startsAtOne ? 1 : max(firstIndex, bases.map(\.indices.lowerBound).min() ?? 0)
     return Plan(
       entries: catalog.missingEntries(in: first..<max(first, lastIndex + 1)),
       addsBase: added != nil, isComplete: archived != nil || added != nil)

@@ -60,6 +60,21 @@ import Testing
     }
   }
 
+  @Test func trimAfterTheBackupOfASnapshotIsRestored() async throws {
+    let archive = try Archive(url: location)
+    try await SegmentedLog.withLog(at: dataDirectory) { log in
+      try await log.append(contentsOf: ["a".utf8, "b".utf8, "c".utf8])
+      try await log.saveSnapshot(1, through: 2)
+      try await archive.backUp(dataDirectory: dataDirectory)
+      try await log.trim(before: 3)
+      try await archive.backUp(dataDirectory: dataDirectory)
+    }
+    var restore = try await Restore(from: archive, catalog: archive.verify())
+    restore.skipsTrimmedEntries = true
+    try await restore.run(dataDirectory: newDirectory)
+    #expect(try await SegmentedLog.withLog(at: newDirectory) { $0.firstIndex } == 3)
+  }
+
   @Test func trimmedLogIsNotRestoredWithoutItsSnapshot() async throws {
     let archive = try Archive(url: location)
     try await SegmentedLog.withLog(at: dataDirectory) { log in
