@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from harness.cluster import Node, client_addresses, free_port
+from harness.cluster import Node, client_addresses, free_port, load_balancer
 from harness.log import Log
 from harness.process import REPOSITORY, Exit, raftlog, run, spawn, walinspect
 
@@ -197,6 +197,21 @@ def test_backup_of_a_stale_member_fails_if_the_cluster_is_asked(cluster):
     assert "The last entry is from" in raftlog(*arguments).stdout
     result = raftlog(*arguments, "--at", client_addresses(cluster), status=Exit.FILE_MISSING)
     assert "lacks the committed" in result.stderr
+
+
+@pytest.mark.extended
+@pytest.mark.needs("haproxy")
+def test_backup_through_a_load_balancer_ignores_a_stale_member(cluster):
+    stale = cluster.start()[1]
+    wait_for_commit_hint(stale)
+    stale.stop()
+    cluster.retry_on_election(lambda: cluster.leader().call("SET", "key", 1))
+    leader = cluster.leader()
+    # The leader cannot reach the member on another port.
+    stale.start("--listen", f"{stale.host}:{free_port()}")
+    cluster.wait_until(stale.status, "the stale member answers")
+    at = load_balancer([stale, leader])
+    raftlog("backup", "--data", stale.log, "--to", "archive", "--at", at, status=Exit.FILE_MISSING)
 
 
 @pytest.mark.extended

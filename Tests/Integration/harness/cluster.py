@@ -54,6 +54,24 @@ def client_addresses(nodes):
     return ",".join(node.client_address for node in nodes)
 
 
+def load_balancer(nodes):
+    """Starts an HAProxy that connects to the nodes in turn, and returns its address."""
+    address, config = f"{HOST}:{free_port()}", Path("balancer.cfg")
+    config.write_text(
+        f"global\n  maxconn 100\nlisten redis\n  bind {address}\n  balance roundrobin\n"
+        "  timeout connect 60s\n  timeout client 60s\n  timeout server 60s\n"
+        + "".join(f"  server n{node.id} {node.client_address}\n" for node in nodes)
+    )
+    spawn("haproxy", "-db", "-f", config)
+
+    def answers():
+        with contextlib.suppress(redis.ConnectionError), redis.from_url(f"redis://{address}") as r:
+            return r.ping()
+
+    wait_until(answers, "the load balancer answers")
+    return address
+
+
 class Node:
     """One node. It keeps its ports and its data directory across restarts."""
 

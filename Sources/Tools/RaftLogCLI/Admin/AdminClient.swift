@@ -73,6 +73,8 @@ struct AdminClient: Sendable {
   private let login: [String]?
   private let tls: ClientTLS?
 
+  /// The attempts to reach a given node through a load balancer.
+  private static let connectionsMax = 64
   static let unexpectedReply = "unexpected reply; the server may not be a raftlog node"
 
   init(_ options: ConnectionOptions) throws { try self.init(at: options.at, options.credentials) }
@@ -127,17 +129,10 @@ struct AdminClient: Sendable {
   /// With `isConfirmed`, the node first has to serve a linearizable read.
   func fetchStatus(of node: PeerAddress, isConfirmed: Bool = false) async -> NodeStatusReport {
     do throws(ClientError) {
-      if isConfirmed,
-        case .error(let reason) = try await send(["DBSIZE"], to: node, timeout: .seconds(10))
-      {
-        throw ClientError(reason)
-      }
-      let fields = try Self.parseStatus(try await send(["RAFT", "STATUS"], to: node))
-      // A leader on another host may advertise a loopback address, for example.
-      guard node.id == 0 || fields["id"] == "\(node.id)" else {
-        throw ClientError("this is not node \(node.id); check that node's --advertise-client")
-      }
-      return NodeStatusReport(node: node, result: .success(fields))
+      let reply = try await send(
+        ["RAFT", "STATUS"], to: node, after: isConfirmed ? ["DBSIZE"] : nil,
+        timeout: .seconds(isConfirmed ? 10 : 2))
+      return NodeStatusReport(node: node, result: .success(try Self.parseStatus(reply)))
     } catch {
       return NodeStatusReport(node: node, result: .failure(addingTLSHint(to: error)))
     }
@@ -153,50 +148,70 @@ struct AdminClient: Sendable {
   ///
   /// - Parameters:
   ///   - arguments: The command name and its arguments.
-  ///   - node: The node's client address.
+  ///   - node: The node's client address. Unless its ID is 0, no other node gets the command, as it
+  ///     could through a load balancer or a loopback address that another host advertises.
+  ///   - first: A command that must first succeed on the same connection.
   ///   - timeout: How long to wait for the reply, or `nil` to wait for as long as the node
   ///     answers on other connections.
   /// - Returns: The reply, which may be an error reply.
   /// - Throws: `ClientError` if the connection fails or the node denies access.
   func send(
-    _ arguments: [String], to node: PeerAddress, timeout: TimeAmount? = .seconds(2)
+    _ arguments: [String], to node: PeerAddress, after first: [String]? = nil,
+    timeout: TimeAmount? = .seconds(2)
   ) async throws(ClientError) -> Reply {
-    let client = try await RESPClient.connect(
-      host: node.host, port: node.port, timeout: timeout, tls: tls)
-    let watchdog = timeout == nil ? Task { await close(client, onceUnresponsive: node) } : nil
-    defer { watchdog?.cancel() }
-    do throws(ClientError) {
-      try await authenticate(client)
-      let reply = try await client.send(arguments)
-      try Self.checkAccess(reply)
-      await client.close()
-      return reply
-    } catch {
-      await client.close()
-      throw error
+    for _ in 0..<Self.connectionsMax {
+      let client = try await RESPClient.connect(
+        host: node.host, port: node.port, timeout: timeout, tls: tls)
+      let watchdog = timeout == nil ? Task { await close(client, onceUnresponsive: node) } : nil
+      defer { watchdog?.cancel() }
+      do throws(ClientError) {
+        if let login { try await prepare(client, with: login) }
+        if node.id != 0,
+          try Self.parseStatus(await prepare(client, with: ["RAFT", "STATUS"]))["id"]
+            != "\(node.id)"
+        {
+          await client.close()
+          continue
+        }
+        if let first { try await prepare(client, with: first) }
+        let reply = try await client.send(arguments)
+        try Self.checkAccess(reply)
+        await client.close()
+        return reply
+      } catch {
+        await client.close()
+        throw error
+      }
     }
+    throw ClientError(
+      "this is not node \(node.id); check that node's --advertise-client, or list its own address in --at"
+    )
   }
 
   /// The kernel accepts connections for a frozen process, so only a reply shows that it runs.
   private func close(_ client: RESPClient, onceUnresponsive node: PeerAddress) async {
+    let node = PeerAddress(id: 0, host: node.host, port: node.port)
     repeat {
       guard (try? await Task.sleep(for: .seconds(1))) != nil else { return }
     } while (try? await send(["PING"], to: node, timeout: .seconds(5))) != nil
     await client.close()
   }
 
-  /// Waits for the reply to `AUTH`. A pipelined command could run even if `AUTH` failed.
-  private func authenticate(_ client: RESPClient) async throws(ClientError) {
-    guard let login else { return }
+  /// Waits for a command to succeed. A pipelined one after it could run even if it failed.
+  @discardableResult
+  private func prepare(_ client: RESPClient, with command: [String]) async throws(ClientError)
+    -> Reply
+  {
     let reply: Reply
     do {
-      reply = try await client.send(login)
+      reply = try await client.send(command)
     } catch {
       // The caller's command has not been sent.
       throw ClientError(error.description, isDenied: error.isDenied)
     }
     try Self.checkAccess(reply)
     if case .error(let reason) = reply { throw ClientError(reason) }
+    return reply
   }
 
   private static func checkAccess(_ reply: Reply) throws(ClientError) {
@@ -228,6 +243,10 @@ struct NodeStatusReport: Sendable {
   var error: ClientError? { if case .failure(let error) = result { error } else { nil } }
   var fields: StatusFields? { try? result.get() }
   var address: String { node.address }
+  /// That address with the ID of the node that replied.
+  var replier: PeerAddress {
+    PeerAddress(id: self["id"].flatMap { NodeID($0) } ?? node.id, host: node.host, port: node.port)
+  }
   var isLeader: Bool { self["role"] == "leader" }
   var term: Term { self["term"].flatMap { Term($0) } ?? 0 }
 

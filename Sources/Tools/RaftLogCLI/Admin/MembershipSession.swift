@@ -67,7 +67,7 @@ final class MembershipSession {
           .ioError, "cannot reach node \(voter) to scrub it; list its address in --at")
       }
       progress.show("node \(voter)")
-      guard let reason = try Scrub.send("SCRUB", to: report.node, with: client).errorMessage
+      guard let reason = try Scrub.send("SCRUB", to: report.replier, with: client).errorMessage
       else { continue }
       guard reason.hasPrefix("MISCONF") else { throw CommandFailure(.ioError, reason) }
       throw CommandFailure(
@@ -162,7 +162,7 @@ final class MembershipSession {
     while true {
       let reports = try fetch { await $0.fetchStatuses(untilLeader: true) }
       if let leader = reports.first(where: \.isLeader), let fields = leader.fields {
-        return (leader.node, fields)
+        return (leader.replier, fields)
       }
       let errors = reports.compactMap { node in node.error.map { "\(node.address): \($0)" } }
       // Waiting cannot help if no node has answered and the credentials are wrong.
