@@ -137,7 +137,7 @@ struct RecoverQuorum: RaftlogCommand {
     let group = try StagedDirectory(path: target).publish { staging in
       try writeLog(recovery, id, at: peerAddress, in: staging)
     }
-    try warnIfNextSnapshotMayNotFit(in: target)
+    try? warnIfNextSnapshotMayNotFit(in: target)
     let name = recovery.clusterName?.option ?? ""
     let peers = peerAddress.isEmpty ? "" : " --peers \(id)=\(peerAddress)"
     print(

@@ -112,7 +112,7 @@ struct RestoreCommand: RaftlogCommand {
           + "shows the archived commands that wrote them")
     }
     if catalog.history.isCluster {
-      try warnIfNextSnapshotMayNotFit(in: data.path)
+      try? warnIfNextSnapshotMayNotFit(in: data.path)
       let name = clusterName?.option ?? ""
       try StandardOutput.line(
         """
