@@ -5,11 +5,12 @@ import random
 import re
 import resource
 import select
+import signal
 
 import pytest
 import redis
 
-from harness.cluster import Node, client_addresses
+from harness.cluster import Node, client_addresses, load_balancer
 from harness.faults import flip_bits
 from harness.process import TIMEOUT, raftlog
 from harness.resp import Connection, encode
@@ -201,6 +202,24 @@ def test_single_node_reports_a_corrupt_record(cluster):
     check(node, "s", range(100, last + 1))
 
 
+def test_corrupt_record_does_not_affect_the_others_in_its_batch(cluster):
+    node = cluster.start("--scrub-every", "off", size=1)[1]
+    with contextlib.ExitStack() as stack:
+        writers = [stack.enter_context(Connection(node.client_port)) for _ in range(16)]
+        node.process.send_signal(signal.SIGSTOP)
+        for number, writer in enumerate(writers):
+            writer.send(encode(b"XADD", b"s", b"0-*", b"v", body("s", number)[:2000]))
+        node.process.send_signal(signal.SIGCONT)
+        ids = [writer.read_reply().split()[1] for writer in writers]
+    append(node, "evicts the cache", count(24 * MIB))
+    corrupt(node, "s", ids.index(b"0-12"))
+    with pytest.raises(redis.ResponseError, match="^IOERR .* record 0-12: "):
+        node.call("XRANGE", "s", "-", "+")
+    node.call("XDEL", "s", "0-12")
+    with client(node) as connection:
+        assert len(connection.xrange("s")) == 15
+
+
 def test_node_joins_once_a_corrupt_record_is_deleted(cluster):
     cluster.start("--scrub-every", "off", size=1)
     node, new, last = cluster[1], Node(cluster, 2), count(24 * MIB)
@@ -228,13 +247,18 @@ def test_scrub_without_descriptors_fails(cluster):
             assert connection.read_reply().startswith(error)
 
 
-def test_removal_first_repairs_the_remaining_voter(cluster):
+BALANCED = [pytest.mark.extended, pytest.mark.needs("haproxy")]
+
+
+@pytest.mark.parametrize("order", [None, *(pytest.param(n, marks=BALANCED) for n in (1, -1))])
+def test_removal_first_repairs_the_remaining_voter(cluster, order):
     cluster.start("--scrub-every", "off", size=2)
     leader, node = cluster.leader(), cluster.follower()
     append(leader, "s", 10, batch=1)
     cluster.converge()
     corrupt(node, "s", 5)
-    raftlog("members", "remove", leader.id, "--at", leader.client_address)
+    at = load_balancer([leader, node][::order]) if order else leader.client_address
+    raftlog("members", "remove", leader.id, "--at", at)
     leader.stop()
     node.stop()
     node.start()

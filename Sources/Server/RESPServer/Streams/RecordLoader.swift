@@ -37,6 +37,8 @@ final class RecordLoader: @unchecked Sendable {
     var visit: ((PageCache.Page) -> Void)?
     /// When the reads of the next missing body began to fail.
     var failingSince: Duration?
+    /// The last entry of the next read. Halving a failed read finds the entry that is at fault.
+    var readLimit = LogIndex.max
 
     init(_ locations: [RecordLocation], _ completion: @escaping Completion) {
       (self.locations, self.completion) = (locations, completion)
@@ -135,30 +137,36 @@ final class RecordLoader: @unchecked Sendable {
     let first = indices.first!
     var last = first
     for index in indices {
-      guard index - last <= Self.gapMax else { break }
+      guard index - last <= Self.gapMax, index <= load.readLimit else { break }
       last = index
     }
     readCount += 1
     let (host, start, committed) = (runtime.host, runtime.host.now, runtime.commitIndex)
+    let entries = first...last
     runtime.readEntries(from: first, through: last) { [self] result in
       let page = result.map { PageCache.Page($0, from: first) }.mapError { Failure($0, at: first) }
       host.execute { [self] in
         guard first + Self.recentEntries < committed, runtime.commitIndex > committed else {
-          return didRead(page, for: load)
+          return didRead(entries, page, for: load)
         }
         let delay = min((host.now - start) * 2, Self.delayMax)
-        host.execute(at: host.now + delay) { [self] in didRead(page, for: load) }
+        host.execute(at: host.now + delay) { [self] in didRead(entries, page, for: load) }
       }
     }
   }
 
-  private func didRead(_ result: Result<PageCache.Page, Failure>, for load: Load) {
+  private func didRead(
+    _ entries: ClosedRange<LogIndex>, _ result: Result<PageCache.Page, Failure>, for load: Load
+  ) {
     readCount -= 1
     switch result {
     case .success(let page):
       cache.insert(page)
-      load.failingSince = nil
+      (load.failingSince, load.readLimit) = (nil, .max)
       if !advance(load) { queue.append(load) }
+    case .failure where entries.count > 1:
+      load.readLimit = entries.lowerBound + LogIndex(entries.count / 2) - 1
+      queue.append(load)
     case .failure(let failure): retry(load, after: failure)
     }
     startReads()
