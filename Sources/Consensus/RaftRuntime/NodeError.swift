@@ -38,11 +38,18 @@ public struct NodeError: Error, Hashable, Sendable, CustomStringConvertible {
     self.message = message
   }
 
+  /// Whether the node halted because a peer has another history.
+  package private(set) var isContradicted = false
+
   /// Creates the error for a halted node. `path`, the data directory, prefixes the message.
   init(_ reason: HaltReason, in path: String? = nil) {
     self.init(
       code: reason.isRestartable ? .halted : .inconsistent,
       message: (path.map { "\($0): " } ?? "") + "\(reason)")
+    switch reason {
+    case .voteLost, .twoLeaders, .conflictBelowCommit: isContradicted = true
+    default: break
+    }
   }
 
   /// The same text as `message`.

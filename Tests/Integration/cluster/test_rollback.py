@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from harness.cluster import Node
 from harness.process import Exit, raftlog
 
 
@@ -78,6 +79,23 @@ def test_rollback_to_an_earlier_boot_leaves_a_loss_record(cluster, follower):
     follower.stop()
     assert "raftlog members replace" in follower.stderr
     assert has_loss_record(follower)
+
+
+def test_old_copy_of_a_sole_voter_stops_leading(cluster):
+    founder, joiner = cluster.start(size=1)[1], Node(cluster, 2)
+    backup = copy_running(founder)
+    founder.stop()
+    founder.start()
+    joiner.start("--join", founder.peer_address, peers=[joiner])
+    raftlog("members", "add", joiner.member, "--at", founder.client_address)
+    assert joiner.call("SET", "key", "new") == "OK"
+    founder.kill()
+    founder.log = backup
+    founder.start(peers=[founder, joiner])
+    cluster.wait_until(lambda: "was rolled back" in founder.stderr, "the node detects the rollback")
+    assert founder.status()["role"] != "leader"
+    founder.stop()
+    assert has_loss_record(founder)
 
 
 def test_rollback_to_an_earlier_term_halts_with_a_loss_record(cluster, follower):

@@ -899,6 +899,45 @@ import Testing
     }
   }
 
+  @Test(arguments: [[1, 2, 3], [2, 3]] as [Set<NodeID>], [false, true])
+  func oldCopyOfASoleFounderStops(movingTo members: Set<NodeID>, lacksABoot: Bool) async throws {
+    let listed = Mutex<[NodeID: String]>([:])
+    let hosts = try Hosts(hosts: 1) {
+      var configuration = $0
+      listed.withLock { $0.merge(configuration.hosts) { $1 } }
+      configuration.hosts = listed.withLock { $0 }
+      return GroupHost(configuration) { ReplicatedLog(configuration: $0) }
+    }
+    try await hosts.run(timeout: .seconds(100)) {
+      try await hosts[1].create("a", members: [1]).append([1])
+      let old = hosts.platform(of: 1).disks.mapValues { $0.afterProcessCrash() }
+      if lacksABoot { try hosts.restart(1) }
+      for id in [2, 3] as [NodeID] {
+        try hosts.join(id)
+        try await hosts[1].addHost(id, at: hosts.address(of: id))
+      }
+      try await hosts[1].setMembers(of: "a", to: members)
+      try await hosts[2].group("a")!.append([2])
+      hosts.kill(1)
+      hosts[disksOf: 1] = old
+      try await hosts.sleep(for: .seconds(10))
+    }
+    for _ in 0..<2 {
+      try hosts.restart(1)
+      #expect((try? await hosts.run { try await hosts[1].group("a")?.append([3]) }) == nil)
+      hosts.advance(by: .seconds(5))
+      #expect(!hosts.isUp(1) || !hosts[1].readiness().isReady)
+    }
+    hosts.kill(1)
+    hosts[disksOf: 1]["host1/directory"] = nil
+    try hosts.restart(1)
+    try await hosts.run(timeout: .seconds(100)) {
+      try await hosts.sleep(for: .seconds(30))
+      #expect(hosts[1].readiness().isReady)
+      #expect(try await entryCount(hosts[2]) == 2)
+    }
+  }
+
   @Test func oldCopyOfASoleVoterIsCheckedAfterItHasMetAMember() async throws {
     try await withHosts(5, members: [1]) { hosts in
       let old = hosts.platform(of: 1).disks.mapValues { $0.afterProcessCrash() }

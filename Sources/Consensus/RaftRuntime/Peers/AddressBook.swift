@@ -5,7 +5,8 @@ package import RaftNode
 /// Determines which peers a node connects to, and their candidate addresses.
 ///
 /// The node connects to:
-/// - The members of its configuration, or the peers in the startup options if it knows no members.
+/// - The members of its configuration, or the peers in the startup options until it knows other members.
+///   They can tell an old copy of a sole voter that it was rolled back.
 /// - The members of the previous configuration, until the new configuration is committed.
 /// - The peers that have connected to this node. Each connection carries packets in one direction,
 ///   so the node needs its own connection to reply.
@@ -34,6 +35,7 @@ package struct AddressBook {
   /// The addresses from the startup options.
   private let hints: [PeerAddress]
   private var members: [NodeID: Member] = [:]
+  private var hasKnownOthers = false
   private var inboundPeers: [InboundPeer] = []
   /// The maximum number of inbound peers to track, which is more than a typical cluster has. The
   /// limit bounds memory, because any peer that can connect can invent identities.
@@ -60,15 +62,20 @@ package struct AddressBook {
     self.configurationIndex == index && (isConfigurationCommitted || commit < index)
   }
 
-  package mutating func update(_ entry: ConfigurationEntry, commit: LogIndex) {
+  /// Returns whether a peer that this node already dials has become a member.
+  @discardableResult
+  package mutating func update(_ entry: ConfigurationEntry, commit: LogIndex) -> Bool {
     var next = Dictionary(uniqueKeysWithValues: entry.configuration.members.map { ($0.id, $0) })
     isConfigurationCommitted = entry.index <= commit
     // Keep departing members until their removal commits, which may need their acknowledgements.
     if !isConfigurationCommitted { next.merge(members) { new, _ in new } }
+    let addsTarget = next.keys.contains { members[$0] == nil && targets[$0] != nil }
     members = next
+    hasKnownOthers = hasKnownOthers || next.keys.contains { $0 != localID }
     // An empty configuration can be replaced by the initial configuration, which also has index 0.
     configurationIndex = next.isEmpty ? nil : entry.index
     pruneInboundPeers()
+    return addsTarget
   }
 
   /// Records the address that a node of this cluster advertised in an inbound handshake.
@@ -117,7 +124,7 @@ package struct AddressBook {
   package mutating func takeChanges() -> (disconnect: [NodeID], connect: [[PeerAddress]]) {
     var wanted: [NodeID: Target] = [:]
     let known = Set(members.keys).union(inboundPeers.map(\.address.id))
-      .union(members.isEmpty ? hints.map(\.id) : [])
+      .union(members.isEmpty || !hasKnownOthers ? hints.map(\.id) : [])
     for peer in known where peer != localID {
       let incarnation = expectedIncarnation(of: peer)
       let addresses = candidateAddresses(of: peer, incarnation)

@@ -99,7 +99,10 @@ final class PeerManager: @unchecked Sendable {
   func updateMembers(from member: OpenMember) {
     let (index, commit) = (member.node.configurationIndex, member.node.commitIndex)
     guard !addresses.isUpToDate(index, commit: commit) else { return }
-    addresses.update(member.node.status.configuration, commit: commit)
+    // A new member's earlier replies did not come from a configured address, so its boot is not confirmed.
+    if addresses.update(member.node.status.configuration, commit: commit) {
+      host.execute { [host] in host.announce() }
+    }
     stateLimits.update(member.node.status.configuration.configuration)
     updateClockBounds(of: member)
     updateConnections()
@@ -302,7 +305,12 @@ extension PeerManager: PeerDelegate {
         }
       }
     }
-    if hello.isRecipientRolledBack { throw .rolledBack }
+    guard hello.isRecipientRolledBack else { return }
+    // A sole voter does not know the members that it had later. A host trusts the links that it admits.
+    if member?.node.isSoleVoter == true, addresses.isConfigured(address) || host is any SharedHost {
+      context?.step(.peerObservedRollback(address.id))
+    }
+    throw .rolledBack
   }
 
   /// Records the clocks in a handshake reply, and returns whether they were unknown.

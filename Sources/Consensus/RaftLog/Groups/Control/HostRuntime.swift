@@ -24,6 +24,8 @@ final class HostRuntime: Sendable {
     /// Whether a peer has seen a later state of this host's replica of the directory group, which
     /// has not caught up since.
     var isRolledBack = false
+    /// Whether this host has caught up as the sole voter, which an old copy can do too.
+    var isSelfConfirmed = false
     /// Describes the replicas that have yet to become voters after the start.
     var unjoined: String? = "the replicas have yet to be checked"
     var changes: [NodeID: Gate] = [:]
@@ -184,7 +186,9 @@ final class HostRuntime: Sendable {
   }
 
   private func saveMarkers() {
-    let (isRolledBack, hasCaughtUp) = state.withLock { ($0.isRolledBack, $0.hasCaughtUp) }
+    let (isRolledBack, hasCaughtUp) = state.withLock {
+      ($0.isRolledBack, $0.hasCaughtUp && !$0.isSelfConfirmed)
+    }
     if isRemoved { try? disk.set(.removed) }
     if hasCaughtUp { try? disk.clear(.rolledBack) }
     if isRolledBack, !hasCaughtUp { try? disk.set(.rolledBack) }
@@ -270,7 +274,7 @@ final class HostRuntime: Sendable {
   func didFail(_ group: GroupIdentity, _ error: any Error) {
     logger(for: group).error("replica failed", metadata: ["error": "\(error)"])
     publish(.failed(group, error), about: group)
-    if group == .directory, (error as? NodeError)?.code == .inconsistent { recordRollback() }
+    if group == .directory, (error as? NodeError)?.isContradicted == true { recordRollback() }
     if group == .directory, supervisors.count == 1 { stop(error) }
   }
 
@@ -404,8 +408,19 @@ final class HostRuntime: Sendable {
 
   /// The doubt must outlast the log of the directory group, which the operator moves away.
   func recordRollback() {
-    guard !state.withLock({ exchange(&$0.isRolledBack, with: true) }) else { return }
-    hostLane.submit { [self] in saveMarkers() }
+    let isSelfConfirmed = state.withLock {
+      $0.isRolledBack = true
+      return $0.isSelfConfirmed
+    }
+    guard isSelfConfirmed else { return hostLane.submit { [self] in saveMarkers() } }
+    // The old groups may already be serving.
+    hostLane.submit { [disk] in try? disk.set(.rolledBack) }
+    stop(
+      NodeError(
+        code: .inconsistent,
+        message: "this host is an old copy, from before other hosts joined; move "
+          + "\(disk.path(of: .directory)) away, list the other hosts and restart it. If they are "
+          + "all lost, delete its STALE file instead to use the old data"))
   }
 
   var isRemoved: Bool { state.withLock { $0.isRemoved } }
@@ -468,7 +483,19 @@ final class HostRuntime: Sendable {
     let node = try directoryNode()
     let stored = state.withLock { $0.hasCaughtUp ? [] : $0.supervisors.map(\.group) }
     try await node.read { _ in }
-    if directory.withLock({ $0.hosts.isEmpty }), let status = try await node.status() {
+    guard let status = try await node.status() else { throw directoryFailure }
+    let isAlone = status.members.allSatisfy {
+      $0.id == status.id || !status.configuration.configuration.isVoter($0.id)
+    }
+    let isOldCopy = state.withLock {
+      if !$0.hasCaughtUp || !isAlone { $0.isSelfConfirmed = isAlone }
+      return $0.isSelfConfirmed && $0.isRolledBack
+    }
+    if isOldCopy {
+      recordRollback()
+      throw GroupError.stopped
+    }
+    if directory.withLock({ $0.hosts.isEmpty }) {
       let hosts = status.members.map {
         GroupDirectory.Host(id: $0.id, address: configuration.hosts[$0.id] ?? "")
       }
@@ -490,7 +517,8 @@ final class HostRuntime: Sendable {
       return !exchange(&state.hasCaughtUp, with: true)
     }
     if isFirst { directoryDidChange(nil) }
-    opening.succeed(())
+    // Hosts that only the configuration lists get the time to report a rollback.
+    if !isAlone || configuration.hosts.count == 1 { opening.succeed(()) }
   }
 
   /// Returns the generation of the command's group. With `retries`, the command survives a change of
