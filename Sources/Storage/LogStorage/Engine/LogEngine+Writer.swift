@@ -52,6 +52,7 @@ extension LogEngine {
     switch item {
     case .batch, .encoded:
       guard !isPaused else {
+        if allocator.isAwaited { allocator.cancelRequest() }
         failQueuedWrites(LogError(.quotaExceeded, "the log waits for a snapshot to free space"), [])
         return nil
       }

@@ -52,6 +52,7 @@ extension LogEngine {
   /// `flushManifestJob()` instead.
   mutating func adoptJob(_ segment: VerifiedSegment, _ ticket: Ticket) -> DiskJob? {
     guard segment.info.bytes <= remainingQuota else {
+      if allocator.isAwaited { allocator.cancelRequest() }
       failQueuedWrites(
         LogError(
           .quotaExceeded,
