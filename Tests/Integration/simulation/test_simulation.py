@@ -50,6 +50,10 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=97000072", "--small-disks")
     # A snapshot becomes due while segments that the node has merely kept take its space.
     simulate("runtime", "--seed=125000189", "--small-disks")
+    # A leader first finds itself full when it fixes the overdraft for a lowered quota.
+    simulate("runtime", "--seed=127052374", "--small-disks")
+    # A received segment takes the space of a follower's snapshot.
+    simulate("runtime", "--seed=127052998", "--small-disks")
 
 
 def test_backups(seeds):
@@ -58,6 +62,8 @@ def test_backups(seeds):
 
 def test_groups(seeds):
     simulate("groups", seeds(200), "--require-coverage")
+    # An archive's first base arrives after a newer one.
+    simulate("groups", "--seed=702276844")
 
 
 @pytest.mark.parametrize("simulator", ["runtime", "groups"])

@@ -127,6 +127,38 @@ private struct Deleter: StateMachine, Codable {
     #expect(try cluster.read(on: follower) { $0.values.count } == 16)
   }
 
+  /// The trim is among the entries that the follower has received and cannot store.
+  @Test(arguments: [false, true], [false, true])
+  func followerWithoutRoomForItsBacklogGetsASnapshot(wasIsolated: Bool, inNewTerm: Bool)
+    async throws
+  {
+    let cluster = try logs(nodes: 3)
+    let (leader, follower) = (try cluster.leader(), try cluster.follower())
+    let other = try #require(cluster.nodes.first { $0 != leader && $0 != follower })
+    cluster[diskOf: follower].capacity = 2 * Self.capacity
+    if wasIsolated { cluster.isolate(follower) }
+    var last: LogIndex = 0
+    for key in 0..<200 {
+      last = try await cluster.run { try await cluster[leader].append(Blobs.set(key)) }
+    }
+    cluster.heal()
+    cluster.advance(by: .seconds(3))
+    try #require(try await cluster.status(of: follower).applied < last)
+    if inNewTerm {
+      try await cluster.run { try await cluster[leader].transferLeadership(to: other) }
+    }
+    try await cluster.run { [last] in try await cluster[other].trim(before: last - 3) }
+    for node in [leader, other] {
+      cluster.advance(by: .seconds(1))
+      _ = try await cluster.run { try await cluster[node].takeSnapshot() }
+    }
+    cluster.advance(by: .seconds(10))
+    #expect(try await cluster.status(of: follower).applied > last)
+    cluster.isolate(leader)
+    cluster.advance(by: .seconds(3))
+    _ = try await cluster.run { try await cluster[follower].append(Blobs.set(0)) }
+  }
+
   @Test func partialSnapshotYieldsToTheEntriesOfTheNextLeader() async throws {
     let cluster = try Blobs.cluster { $0.raft.chunkBytes = 16_000 }
     let (leader, follower) = (try cluster.leader(), try cluster.follower())

@@ -21,6 +21,9 @@ public enum Event: Sendable {
   /// The entries of the oldest pending write are durable through this index. Reporting this is
   /// optional. It lets a node apply them, which can free the disk space for the others.
   case partlyDurable(through: LogIndex)
+  /// A follower's current term and vote are durable, although earlier entries are not. Reporting this
+  /// is optional. It lets a follower without space for those entries reply to a new leader.
+  case hardStateDurable
   /// Storage failed, so pending writes will never become durable. The node halts.
   case storageFailed(String)
   /// Halts the node.
@@ -56,7 +59,7 @@ public enum Event: Sendable {
   /// past the snapshot's boundary, so the caller must know that the entries are not retained.
   case compact(through: LogIndex)
   /// A committed, unapplied entry is unreadable and cannot be repaired because these peers have
-  /// compacted it.
+  /// compacted it, or a follower has no space to store it.
   case entryLost(LogIndex, compactedBy: Set<NodeID>? = nil)
   /// Entries in `RecoveredState.unknownConfigurations` have become readable.
   indirect case entriesRepaired(LogSlice)

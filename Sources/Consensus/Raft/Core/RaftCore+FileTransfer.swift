@@ -29,9 +29,11 @@ extension RaftCore {
     {
       return halt(.conflictBelowCommit(index, commit: server.log.commit))
     }
-    // A segment from a larger disk could take the space of the snapshot that frees it. If it is
-    // declined, the leader sends the entries with AppendEntries.
-    let segmentBytesMax = min(server.options.segmentBytesMax, 2 * server.space.stepBytes)
+    // A segment could take the space of the snapshot that frees it. If it is declined, the leader
+    // sends the entries with AppendEntries, and they can wait in memory.
+    let twoSteps = 2 * server.space.stepBytes
+    let segmentBytesMax = min(
+      server.options.segmentBytesMax, twoSteps, server.space.freeBytes - twoSteps)
     guard chunk.file.isSnapshot || chunk.file.bytes <= segmentBytesMax else {
       return withFollower { follower, server in
         follower.declineFile(chunk.file.uid, &server)
@@ -59,11 +61,13 @@ extension RaftCore {
       decidingIndex = info.boundary.index
       // Accept a snapshot that covers a lost entry even if its entries are already committed. The
       // log contains the snapshot's boundary, so installation will keep the later entries. Reply
-      // `busy` until the log is durable through the boundary.
+      // `busy` until the log is durable through the boundary, unless there is no space for that and
+      // no later entry waits in a segment file.
       if let index = server.indexNeedingSnapshot(from: role.leader), index <= decidingIndex,
         log.contains(info.boundary)
       {
-        return decidingIndex > log.durable ? .busy : nil
+        let replacesLog = !server.hasSpace && decidingIndex >= server.adoptedIndex
+        return decidingIndex <= log.durable || replacesLog ? nil : .busy
       }
     // Skip a segment whose first entry is already committed, even if its later entries are not. A
     // pending write may still be storing the segment's entries, in a file with the same name as the

@@ -115,10 +115,20 @@ public struct RaftCore: ~Copyable {
     case .propose(let proposal): propose(proposal)
     case .durable(let write): handleDurableWrite(write)
     case .partlyDurable(let index): if !isHalted { server.completeWritePartly(through: index) }
+    case .hardStateDurable:
+      withFollower { follower, server in
+        if server.isSavingVote { follower.resetElectionTimer(&server) }
+        server.completeHardStateWrite()
+        return nil
+      }
     case .storageFailed(let message): halt(.storage(message))
     case .stop(let reason): halt(reason)
     case .hasSpace(let hasSpace):
       server.hasSpace = hasSpace
+      // A candidate's own vote would wait behind the failed write, and so would its timer.
+      if !hasSpace, role.kind == .preCandidate || role.kind == .candidate, !server.isSoleVoter {
+        becomeFollower(server.term)
+      }
       if !hasSpace, !isHalted, !server.isInstallingSnapshot {
         server.compactUnretained(through: .max)
       }
@@ -308,6 +318,11 @@ public struct RaftCore: ~Copyable {
         campaignIfPossible()
       }
     }
+  }
+
+  /// The term and vote, while their write is pending.
+  package var unsavedHardState: HardState? {
+    server.writes.hardState == nil ? nil : server.hardState
   }
 
   private mutating func handleDurableWrite(_ write: WriteID) {

@@ -30,6 +30,8 @@ struct ServerState: ~Copyable {
   /// False while writes fail for lack of space. The node then does not campaign unless it is the
   /// sole voter.
   var hasSpace = true
+  /// The last entry that arrived in a segment file.
+  private(set) var adoptedIndex: LogIndex = 0
   /// See `Event.space`.
   var space = SpaceReport()
   var isCleanerBlocked = false
@@ -215,7 +217,10 @@ struct ServerState: ~Copyable {
     saveHardState()
     let truncates = entries.first <= log.last.index
     log.append(entries, minPeerMatch: minPeerMatch, options)
-    if case .segment = origin { log.clearTail() }
+    if case .segment = origin {
+      log.clearTail()
+      adoptedIndex = entries.last
+    }
     if truncates { writes.truncate(after: entries.first - 1) }
     let id = writes.issue(last: entries.last, bytes: entries.bytes, at: now)
     effects.append(.append(id, Append(origin, entries, truncates: truncates)))
@@ -250,6 +255,8 @@ struct ServerState: ~Copyable {
     scheduleApply()
     return isKnown
   }
+
+  mutating func completeHardStateWrite() { writes.completeHardState() }
 
   mutating func completeWritePartly(through index: LogIndex) {
     log.markDurable(through: min(index, writes.lastIndexOfOldest ?? 0))

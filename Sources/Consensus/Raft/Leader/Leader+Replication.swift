@@ -279,11 +279,15 @@ extension Leader {
   }
 
   /// Starts sending the latest snapshot to a follower that lost the committed entry at `index`
-  /// before applying it. Does nothing if no snapshot covers `index` or a snapshot is already being
-  /// sent.
+  /// before applying it. Does nothing if no snapshot covers `index` or the follower is already receiving
+  /// one.
   private mutating func handleLostEntry(_ i: Int, _ index: LogIndex, _ server: inout ServerState) {
     guard let snapshot = server.log.snapshotToSend, snapshot.boundary.index >= index else { return }
-    if case .sendingFile(let outgoing) = peers[i].state, outgoing.file.isSnapshot { return }
+    if case .sendingFile(let outgoing) = peers[i].state, outgoing.file.isSnapshot,
+      outgoing.file.uid == snapshot.uid || outgoing.received > 0
+    {
+      return
+    }
     peers[i].startFileTransfer(.snapshot(snapshot))
     replicate(i, &server)
   }

@@ -71,6 +71,9 @@ package struct PendingWrites {
     }
   }
 
+  /// Stops messages from waiting for the hard state. Its write still completes in order.
+  mutating func completeHardState() { hardState = nil }
+
   /// Completes the write `id` and all earlier writes.
   ///
   /// - Returns: Whether `id` was pending, and the last index that these writes made durable, if

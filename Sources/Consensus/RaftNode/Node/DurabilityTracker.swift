@@ -89,6 +89,19 @@ struct DurabilityTracker {
     return released
   }
 
+  /// Removes and returns the held votes, which depend only on the hard state.
+  mutating func releaseVotes() -> [NodeEffect] {
+    let votes = held.indices {
+      if case .send(let packet) = $0.effect, case .voteReply = packet.envelope.message {
+        true
+      } else {
+        false
+      }
+    }
+    defer { held.removeSubranges(votes) }
+    return held[votes].map(\.effect)
+  }
+
   /// Drops all held messages.
   mutating func dropHeldMessages() { held = [] }
 }

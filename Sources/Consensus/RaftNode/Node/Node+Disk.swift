@@ -167,6 +167,10 @@ extension Node {
     if diskFull != nil, let index = writes.partialIndex.take() {
       step(.partlyDurable(through: index))
     }
+    if diskFull != nil, core.roleKind == .follower, core.unsavedHardState == engine.hardState {
+      state.effects += writes.releaseVotes()
+      step(.hardStateDurable)
+    }
     if receiver.isAdopting { receiver.endAdoptionIfDone(&state) }
     resumeIfRetrySucceeded()
     if receiver.isInstalling, let info = receiver.beginRestore(&state) {

@@ -5,9 +5,10 @@ import Raft
 /// The retry state of a node whose writes have failed for lack of space.
 ///
 /// The node releases its headroom and retries the writes until they succeed. In the meantime it
-/// does not acknowledge new entries or vote, and it campaigns only if it is the sole voter. As the
+/// does not acknowledge new entries, and it campaigns only if it is the sole voter. As the
 /// leader, it rejects all proposals. It continues to handle messages and to apply committed
-/// entries that are already durable.
+/// entries that are already durable. A follower that cannot free the space itself asks for a
+/// snapshot that replaces its log.
 ///
 /// Invariants:
 /// - Entries that the engine could not write stay in the entry cache, and messages that depend on
@@ -33,7 +34,8 @@ extension Node {
   mutating func handleDiskFull(_ failure: FailedRequests) {
     writes.markFailed(failure.tickets)
     // Requests must not wait for a cleaner whose own entry does not fit.
-    let isStuck = diskFull?.isWaiting == false && core.roleKind == .leader && !isReclaiming
+    let wasRetry = diskFull?.isWaiting == false
+    let isStuck = wasRetry && core.roleKind == .leader && !isReclaiming
     if failure.error.code != .quotaExceeded || isStuck, !exchange(&space.hasWriteFailed, with: true)
     {
       state.report(.diskFull(failure.error))
@@ -44,6 +46,11 @@ extension Node {
     checkSpace()
     if let info = receiver.cancelInstallation(ifAffectedBy: failure, &state) {
       step(.fileTransferFailed(info.uid))
+    }
+    if wasRetry, core.roleKind == .follower, !mayFreeSpaceBySnapshot || schedule.failure == .noSpace
+    {
+      // A received segment is not cached, and can be replaced only as a whole.
+      step(.entryLost(max(core.durableIndex + 1, state.entryCache.firstIndex - 1)))
     }
   }
 

@@ -91,9 +91,10 @@ extension Node {
   var isDeletingFiles: Bool { engine.isFreeingSpace || state.snapshotLane.isRemovingFiles }
 
   /// Whether space may return without another entry.
-  var isReclaiming: Bool {
-    budget.needsSnapshot || snapshots.isTaking || engine.isRepacking
-      || applied < min(core.commitIndex, durableIndex)
+  var isReclaiming: Bool { mayFreeSpaceBySnapshot || engine.isRepacking }
+
+  var mayFreeSpaceBySnapshot: Bool {
+    budget.needsSnapshot || snapshots.isTaking || applied < min(core.commitIndex, durableIndex)
   }
 
   /// A segment from a larger disk or quota whose released entries a full node has to remove by a
@@ -244,7 +245,10 @@ extension Node {
       }
       space.overdraftBytes = min(usage.overdraftBytes, budget.overdraftBytesMax)
       if space.overdraftBytes == 0, !budget.isShort { space.overdraftLimit = 0 }
-      if core.roleKind == .leader, core.terms.term(at: applied) == core.term {
+      // The first measurement that finds the node full does not have its limit yet.
+      if core.roleKind == .leader, core.terms.term(at: applied) == core.term,
+        usage.wasFull || !budget.report.isFull
+      {
         space.admittingTerm = core.term
       }
     }

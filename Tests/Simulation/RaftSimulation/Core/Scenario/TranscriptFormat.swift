@@ -30,6 +30,7 @@ extension Event {
     case .snapshotInstalled: "snapshot installed"
     case .segmentVerified(_, let entries): "segment verified \(entries.transcriptText)"
     case .fileTransferFailed: "file transfer failed"
+    case .hardStateDurable: "hard state durable"
     case .partlyDurable(let index): "durable through \(index)"
     case .readsStalled: "reads stalled"
     case .sleep, .wake, .limitCache: "\(self)"
