@@ -142,7 +142,9 @@ public struct SpaceReport: Hashable, Sendable {
         // Even below the floor, deletions must not outrun the reclamation of their own entries.
         if promisedBytes > 0, freeBytes - pendingBytes < promisedBytes { return .wait }
         // The cleaner can fill a segment before it frees one, and must still have room to continue.
-        let spare = min(unusedBytes, isBlocked ? max(freeBytes - 15 * stepBytes / 4, 0) : .max)
+        // Only small deletions get a new loan after others have used it up.
+        let beyondCleaner = max(freeBytes - 15 * stepBytes / 4, bytes > Layout.page ? .min : 0)
+        let spare = min(unusedBytes, isBlocked ? beyondCleaner : .max)
         // A large deletion may be useless, so it must leave room for smaller ones.
         let loan = mayBorrow ? Self.resetBytes / 2 : 0
         return pendingBytes + 4 * cost <= spare + loan ? .lastResort : .full

@@ -54,6 +54,8 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=127052374", "--small-disks")
     # A received segment takes the space of a follower's snapshot.
     simulate("runtime", "--seed=127052998", "--small-disks")
+    # While snapshots fail, a new leader lends the cleaner's room to useless deletions.
+    simulate("runtime", "--seed=128000346", "--small-disks")
 
 
 def test_backups(seeds):

@@ -191,6 +191,7 @@ import Testing
     report.assumeCleanerIsBlocked()
     #expect(report.admission(of: .deletion, bytes: 100) == expected)
     #expect(report.admission(of: .deletion, bytes: 100, mayBorrow: true) == .lastResort)
+    #expect(report.admission(of: .deletion, bytes: 20_000, mayBorrow: true) == expected)
   }
 
   @Test(arguments: [(64, SpaceReport.Admission.full), (62, .lastResort)])

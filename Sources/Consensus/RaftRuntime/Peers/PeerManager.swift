@@ -99,10 +99,7 @@ final class PeerManager: @unchecked Sendable {
   func updateMembers(from member: OpenMember) {
     let (index, commit) = (member.node.configurationIndex, member.node.commitIndex)
     guard !addresses.isUpToDate(index, commit: commit) else { return }
-    // A new member's earlier replies did not come from a configured address, so its boot is not confirmed.
-    if addresses.update(member.node.status.configuration, commit: commit) {
-      host.execute { [host] in host.announce() }
-    }
+    addresses.update(member.node.status.configuration, commit: commit)
     stateLimits.update(member.node.status.configuration.configuration)
     updateClockBounds(of: member)
     updateConnections()
@@ -305,12 +302,7 @@ extension PeerManager: PeerDelegate {
         }
       }
     }
-    guard hello.isRecipientRolledBack else { return }
-    // A sole voter does not know the members that it had later. A host trusts the links that it admits.
-    if member?.node.isSoleVoter == true, addresses.isConfigured(address) || host is any SharedHost {
-      context?.step(.peerObservedRollback(address.id))
-    }
-    throw .rolledBack
+    if hello.isRecipientRolledBack { throw .rolledBack }
   }
 
   /// Records the clocks in a handshake reply, and returns whether they were unknown.
