@@ -27,6 +27,7 @@ public struct HostConfiguration: Sendable {
   /// The memory for recent entries that the groups share, in bytes. The default is 256 MiB.
   public var cacheBytes = 256 << 20
   /// The disk space that is held back for deletions on a full disk, in bytes. The default is 16 MiB.
+  /// It takes at most an eighth of the free space.
   public var reserveBytes = 16 << 20
   /// Whether this host transfers leaderships to hosts that have fewer. The default is `true`.
   public var balancesLeaders = true

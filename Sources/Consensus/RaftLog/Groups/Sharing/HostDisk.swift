@@ -115,8 +115,12 @@ final class HostDisk: Sendable {
     do {
       if free < 2 * floor.bytes {
         try executor.run(.remove("reserve"))
-      } else if free / 8 > reserve, (try? root.open("reserve", .read).size()) != reserve {
-        try executor.run(.create("reserve", zeros: reserve))
+      } else {
+        let size = (try? root.open("reserve", .read).size()) ?? 0
+        let wanted = min(reserve, (Int(clamping: free) - 2 * floor.bytes) / 8 + size / 8)
+        if wanted == reserve ? size != reserve : wanted > 2 * size {
+          try executor.run(.create("reserve", zeros: wanted))
+        }
       }
       if (try? root.open("probe", .read)) == nil { try executor.run(.create("probe", zeros: 0)) }
       try executor.run([.write("probe", [1], at: 0), .sync("probe")])
