@@ -198,7 +198,7 @@ extension ReplicatedLogError {
   static let notReplicating = ReplicatedLogError(
     .notLeader,
     "this node is not receiving committed entries; it may be partitioned, no longer a member, "
-      + "or waiting for the repair of a corrupt entry")
+      + "or waiting for disk space or the repair of a corrupt entry")
 
   static func transferTimedOut(to target: NodeID) -> ReplicatedLogError {
     ReplicatedLogError(

@@ -134,6 +134,24 @@ import Testing
       AppendRequest(previous: LogPosition(), commit: 0, epoch: epoch, firstContactIndex: 10))
   }
 
+  @Test func publishedSnapshotIsInstalledOnceSpaceReturns() throws {
+    fixture.deliver(heartbeat, from: leader, term: 1)
+    fixture.autoCompletes = false
+    send(0..<file.count)
+    while try !fixture.disk.list().contains(where: { $0.name == "snapshot-10-1" }) {
+      fixture.runPendingJobs()
+    }
+    for (capacity, index) in [(0, 0), (nil, 10)] as [(Int?, LogIndex)] {
+      fixture.disk.capacity = capacity
+      for _ in 0..<50 {
+        fixture.runPendingJobs()
+        fixture.advanceTime(.milliseconds(20))
+      }
+      #expect(fixture.node.applied == index && fixture.halt == nil)
+    }
+    #expect(fixture.didReportDiskFull && !fixture.node.isOutOfSpace)
+  }
+
   /// A log that has reached its quota can still install a snapshot, because resetting the log frees
   /// more space than the reset uses.
   @Test func logAtQuotaInstallsSnapshot() throws {

@@ -203,6 +203,10 @@ extension RaftCore {
   /// Whether this node is a quorum by itself in every configuration that may be in effect.
   package var isSoleVoter: Bool { server.isSoleVoter }
 
+  package var committedConfigurationIndex: LogIndex {
+    server.log.configurations.active(commitIndex).index
+  }
+
   /// The members of the previous configuration, until the active one is committed.
   package var previousMembers: [NodeID] {
     guard configurationIndex > commitIndex else { return [] }

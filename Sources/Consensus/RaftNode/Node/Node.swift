@@ -514,6 +514,9 @@ extension Node {
   package func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }
   /// The log index of the active configuration.
   package var configurationIndex: LogIndex { core.configurationIndex }
+  package var committedConfigurationIndex: LogIndex { core.committedConfigurationIndex }
+  /// Whether the log may already lack entries that the state before a received snapshot retains.
+  package var isInstallationStalled: Bool { receiver.isInstalling && diskFull != nil }
   /// The last durable index, excluding entries that a pending truncation or snapshot installation
   /// will remove.
   package var durableIndex: LogIndex { min(core.durableIndex, engine.lastIndex) }

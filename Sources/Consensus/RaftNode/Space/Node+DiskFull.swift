@@ -44,9 +44,7 @@ extension Node {
     diskFull = .waiting(until: now + DiskFullState.retryInterval)
     releaseHeadroom()
     checkSpace()
-    if let info = receiver.cancelInstallation(ifAffectedBy: failure, &state) {
-      step(.fileTransferFailed(info.uid))
-    }
+    receiver.handle(failure, applied: applied, &state)
     if wasRetry, core.roleKind == .follower, !mayFreeSpaceBySnapshot || schedule.failure == .noSpace
     {
       // A received segment is not cached, and can be replaced only as a whole.
@@ -61,6 +59,7 @@ extension Node {
     // Postpone the retry during a snapshot installation. The installation resets the log, and the
     // entries after the snapshot must wait until it has finished.
     guard !receiver.isInstalling else {
+      receiver.retryReset(&state)
       diskFull = .waiting(until: now + DiskFullState.retryInterval)
       return
     }

@@ -17,6 +17,7 @@ import Raft
 ///   unacknowledged data, so that limit also bounds the chunks in this node's memory.
 /// - The file of an accepted segment is kept until the log has adopted it or no longer needs it.
 /// - The state machine is restored from a snapshot only after the log has been durably reset.
+/// - A published snapshot is always installed, because it replaces the file that the core knows.
 struct FileReceiver: ~Copyable {
   /// A chunk reply, and the Raft write that must be durable before it is sent.
   struct Reply {
@@ -28,6 +29,8 @@ struct FileReceiver: ~Copyable {
     case idle
     /// The engine is resetting the log to the boundary of the snapshot.
     case resettingLog(SnapshotInfo, Ticket)
+    /// The reset has failed, and will be repeated.
+    case awaitingSpace(SnapshotInfo)
     /// The state machine is loading the snapshot.
     case restoring(SnapshotInfo)
   }
@@ -232,21 +235,23 @@ struct FileReceiver: ~Copyable {
 
   mutating func cancelInstallation() { installation = .idle }
 
-  /// Cancels the installation if its request to reset the log is the first failed request. A
-  /// reset that was only queued behind that is repeated, because it frees the space.
-  ///
-  /// - Returns: The snapshot whose installation was cancelled, or `nil` if nothing was cancelled.
-  mutating func cancelInstallation(ifAffectedBy failure: FailedRequests, _ node: inout NodeState)
-    -> SnapshotInfo?
-  {
+  /// Handles a reset of the log that has failed for lack of space. If it was only queued behind the
+  /// failed request, it is repeated at once, because it frees the space.
+  mutating func handle(_ failure: FailedRequests, applied: LogIndex, _ node: inout NodeState) {
     guard case .resettingLog(let info, let reset) = installation,
       failure.tickets.contains(where: { $0.contains(reset) })
-    else { return nil }
-    if failure.tickets.contains(where: { $0.lowerBound < reset }) {
-      install(info, &node)
-      return nil
+    else { return }
+    if failure.tickets.contains(where: { $0.lowerBound < reset }) { return install(info, &node) }
+    installation = .awaitingSpace(info)
+    // The reset would delete these entries too, and a compaction needs no new segment.
+    let last = min(
+      applied, node.engine.durableIndex, node.engine.lastIndex, info.boundary.index - 1)
+    if last >= node.engine.firstIndex {
+      node.submit { (engine) throws(LogError) in try engine.compact(through: last) }
     }
-    installation = .idle
-    return info
+  }
+
+  mutating func retryReset(_ node: inout NodeState) {
+    if case .awaitingSpace(let info) = installation { install(info, &node) }
   }
 }

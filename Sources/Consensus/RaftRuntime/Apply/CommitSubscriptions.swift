@@ -49,6 +49,9 @@ final class CommitSubscriptions: @unchecked Sendable {
     guard !context.stage.isStopped else { return reply.fail(.stopped) }
     guard let member = context.stage.member else { return awaitCommit(request) }
     let (first, last) = (member.node.firstIndex, min(request.last, member.applyScheduler.target))
+    if index < first, request.deadline != nil, member.node.isInstallationStalled {
+      return reply.fail(.notReplicating)
+    }
     guard index >= first else { return reply.fail(.trimmed(index, firstIndex: first)) }
     guard index <= last,
       let source = member.node.entries(from: index, through: last, bytesMax: Self.pageBytesMax)
