@@ -81,14 +81,17 @@ def test_rollback_to_an_earlier_boot_leaves_a_loss_record(cluster, follower):
     assert has_loss_record(follower)
 
 
-def test_old_copy_of_a_sole_voter_stops_leading(cluster):
+@pytest.mark.parametrize("lacks_a_boot", [False, True])
+def test_old_copy_of_a_sole_voter_stops_leading(cluster, lacks_a_boot):
     founder, joiner = cluster.start(size=1)[1], Node(cluster, 2)
     backup = copy_running(founder)
-    founder.stop()
-    founder.start()
+    if lacks_a_boot:
+        founder.stop()
+        founder.start()
     joiner.start("--join", founder.peer_address, peers=[joiner])
     raftlog("members", "add", joiner.member, "--at", founder.client_address)
     assert joiner.call("SET", "key", "new") == "OK"
+    assert joiner.call("GET", "key") == "new"
     founder.kill()
     founder.log = backup
     founder.start(peers=[founder, joiner])

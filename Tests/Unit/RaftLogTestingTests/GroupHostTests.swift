@@ -899,7 +899,7 @@ import Testing
     }
   }
 
-  @Test(arguments: [[1, 2, 3], [2, 3]] as [Set<NodeID>], [false, true])
+  @Test(arguments: [[1, 2, 3], [2, 3], [2]] as [Set<NodeID>], [false, true])
   func oldCopyOfASoleFounderStops(movingTo members: Set<NodeID>, lacksABoot: Bool) async throws {
     let listed = Mutex<[NodeID: String]>([:])
     let hosts = try Hosts(hosts: 1) {
@@ -920,21 +920,26 @@ import Testing
       try await hosts[2].group("a")!.append([2])
       hosts.kill(1)
       hosts[disksOf: 1] = old
+      // The remaining host has no quorum, so no leader contradicts the copy.
+      if members == [2] { hosts.kill(3) }
       try await hosts.sleep(for: .seconds(10))
     }
+    var acknowledged = 2
     for _ in 0..<2 {
       try hosts.restart(1)
-      #expect((try? await hosts.run { try await hosts[1].group("a")?.append([3]) }) == nil)
+      // A replica that learns of its rollback before it leads can follow the other members.
+      let index = try? await hosts.run { try await hosts[1].group("a")?.append([3]) }
+      if index != nil { acknowledged += 1 }
       hosts.advance(by: .seconds(5))
       #expect(!hosts.isUp(1) || !hosts[1].readiness().isReady)
     }
     hosts.kill(1)
     hosts[disksOf: 1]["host1/directory"] = nil
-    try hosts.restart(1)
-    try await hosts.run(timeout: .seconds(100)) {
+    for id in [1, 3] as [NodeID] where !hosts.isUp(id) { try hosts.restart(id) }
+    try await hosts.run(timeout: .seconds(100)) { [acknowledged] in
       try await hosts.sleep(for: .seconds(30))
       #expect(hosts[1].readiness().isReady)
-      #expect(try await entryCount(hosts[2]) == 2)
+      #expect(try await entryCount(hosts[2]) == acknowledged)
     }
   }
 
@@ -1055,6 +1060,21 @@ import Testing
       try await hosts[leader].delete("a")
       try await hosts.sleep(for: .seconds(10))
       try await hosts[small].create("b", members: [small]).append(payload)
+    }
+  }
+
+  @Test func smallDiskThatAnotherProcessFillsHasAReserve() async throws {
+    try await withHosts(1, members: [1], configure: { $0.reserveBytes = 16 << 20 }) { hosts in
+      // The first capacity makes the host give up the reserve of its unlimited disk.
+      for capacity in [18 << 20, 64 << 20] {
+        hosts.platform(of: 1).capacity = capacity
+        try await hosts.sleep(for: .seconds(20))
+      }
+      let used = 64 << 20 - Int(hosts.platform(of: 1).root.freeBytes)
+      hosts.platform(of: 1).capacity = used
+      try hosts.restart(1)
+      try await hosts[1].group("a")!.append([1])
+      try await hosts[1].delete("a")
     }
   }
 

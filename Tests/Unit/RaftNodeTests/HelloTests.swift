@@ -34,6 +34,7 @@ import Testing
     withTerm.observedTerm = 12
     withTerm.acknowledgedIndex = 34
     withTerm.excludingConfiguration = 56
+    withTerm.committedConfiguration = 57
     withTerm.stateBytesMax = 78
     withTerm.clusterName = ClusterName("shard é")
     withTerm.supportedVersion = 90

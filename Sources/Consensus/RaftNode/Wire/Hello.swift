@@ -26,6 +26,7 @@ package import LogFormat
 ///               2  c: length of the client address
 ///               c  sender's client address, UTF-8
 ///               8  index of a committed configuration without the recipient, or 0
+///               8  `committedConfiguration`
 ///               8  size of the largest state that the sender has memory for, or 0
 ///               1  n: size of the cluster name, or 0
 ///               n  cluster name, UTF-8
@@ -39,12 +40,12 @@ package struct Hello: Hashable, Sendable {
   package static let bootsMax = 16
   /// The maximum encoded size in bytes.
   package static let bytesMax =
-    fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 72 + 1 + ClusterName.bytesMax
+    fixedBytes + 16 * bootsMax + 2 * (2 + addressBytesMax) + 80 + 1 + ClusterName.bytesMax
   /// The maximum length of the address in bytes. A longer address is omitted from the handshake,
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
   /// The protocol versions that this build supports.
-  package static let supportedVersions: ClosedRange<UInt16> = 9...9
+  package static let supportedVersions: ClosedRange<UInt16> = 10...10
 
   package var versions: ClosedRange<UInt16>
   package var identity: PeerIdentity
@@ -61,6 +62,8 @@ package struct Hello: Hashable, Sendable {
   /// The index of the sender's latest configuration if it is committed and does not include the
   /// recipient, or 0. This is how a member learns of its removal.
   package var excludingConfiguration: LogIndex = 0
+  /// In a reply, the index of the sender's last committed configuration.
+  package var committedConfiguration: LogIndex = 0
   /// The sender's `NodeOptions.stateBytesMax`.
   package var stateBytesMax: Int?
   /// The name of the cluster that the sender belongs to, or is configured to form or join.
@@ -123,6 +126,7 @@ package struct Hello: Hashable, Sendable {
     writer.u16(UInt16(clientAddress.utf8.count))
     for byte in clientAddress.utf8 { writer.u8(byte) }
     writer.u64(excludingConfiguration)
+    writer.u64(committedConfiguration)
     writer.u64(UInt64(stateBytesMax ?? 0))
     writer.clusterName(clusterName)
     writer.u64(min(clock, .max).milliseconds)
@@ -173,6 +177,7 @@ package struct Hello: Hashable, Sendable {
     acknowledgedIndex = try reader.counter()
     clientAddress = try Self.readAddress(&reader)
     excludingConfiguration = try reader.counter()
+    committedConfiguration = try reader.counter()
     let stateBytes = try reader.u64()
     stateBytesMax = stateBytes > 0 ? Int(clamping: stateBytes) : nil
     clusterName = try reader.clusterName()

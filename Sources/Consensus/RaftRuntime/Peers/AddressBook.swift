@@ -5,7 +5,7 @@ package import RaftNode
 /// Determines which peers a node connects to, and their candidate addresses.
 ///
 /// The node connects to:
-/// - The members of its configuration, or the peers in the startup options until it knows other members.
+/// - The members of its configuration, or the peers in the startup options until it knows other voters.
 ///   They can tell an old copy of a sole voter that it was rolled back.
 /// - The members of the previous configuration, until the new configuration is committed.
 /// - The peers that have connected to this node. Each connection carries packets in one direction,
@@ -71,7 +71,8 @@ package struct AddressBook {
     if !isConfigurationCommitted { next.merge(members) { new, _ in new } }
     let addsTarget = next.keys.contains { members[$0] == nil && targets[$0] != nil }
     members = next
-    hasKnownOthers = hasKnownOthers || next.keys.contains { $0 != localID }
+    hasKnownOthers =
+      hasKnownOthers || next.values.contains { $0.id != localID && $0.suffrage.votes }
     // An empty configuration can be replaced by the initial configuration, which also has index 0.
     configurationIndex = next.isEmpty ? nil : entry.index
     pruneInboundPeers()

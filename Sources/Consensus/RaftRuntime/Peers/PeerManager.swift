@@ -99,7 +99,10 @@ final class PeerManager: @unchecked Sendable {
   func updateMembers(from member: OpenMember) {
     let (index, commit) = (member.node.configurationIndex, member.node.commitIndex)
     guard !addresses.isUpToDate(index, commit: commit) else { return }
-    addresses.update(member.node.status.configuration, commit: commit)
+    // A new member's earlier replies did not come from a configured address, so its boot is not confirmed.
+    if addresses.update(member.node.status.configuration, commit: commit) {
+      host.execute { [host] in host.announce() }
+    }
     stateLimits.update(member.node.status.configuration.configuration)
     updateClockBounds(of: member)
     updateConnections()
@@ -257,6 +260,7 @@ extension PeerManager: PeerDelegate {
     reply.observedTerm = registry.observedTerm(from: hello.identity.incarnation)
     reply.acknowledgedIndex = registry.acknowledgedIndex(from: hello.identity.incarnation)
     reply.isRecipientRolledBack = registry.isRolledBack(hello)
+    reply.committedConfiguration = member?.node.committedConfigurationIndex ?? 0
     if let member, !isMember(hello.identity),
       member.node.configurationIndex <= member.node.commitIndex
     {
@@ -301,6 +305,13 @@ extension PeerManager: PeerDelegate {
           context?.step(.peerObservedTerm(hello.observedTerm))
         }
       }
+    }
+    // No configuration commits without a sole voter. Its old copy does not know the later members.
+    if let member, member.node.isSoleVoter,
+      hello.committedConfiguration > member.node.configurationIndex || hello.isRecipientRolledBack,
+      addresses.isConfigured(address) || host is any SharedHost
+    {
+      context?.step(.peerObservedRollback(address.id))
     }
     if hello.isRecipientRolledBack { throw .rolledBack }
   }

@@ -419,8 +419,8 @@ final class HostRuntime: Sendable {
       NodeError(
         code: .inconsistent,
         message: "this host is an old copy, from before other hosts joined; move "
-          + "\(disk.path(of: .directory)) away, list the other hosts and restart it. If they are "
-          + "all lost, delete its STALE file instead to use the old data"))
+          + "\(disk.path(of: .directory)) away, list the other hosts and restart it. If they have "
+          + "no majority, recover each group and import it on a new host"))
   }
 
   var isRemoved: Bool { state.withLock { $0.isRemoved } }
