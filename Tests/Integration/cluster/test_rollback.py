@@ -81,9 +81,16 @@ def test_rollback_to_an_earlier_boot_leaves_a_loss_record(cluster, follower):
     assert has_loss_record(follower)
 
 
-@pytest.mark.parametrize("lacks_a_boot", [False, True])
-def test_old_copy_of_a_sole_voter_stops_leading(cluster, lacks_a_boot):
+@pytest.mark.parametrize(
+    "lacks_a_boot, has_learner", [(False, False), (True, False), (False, True)]
+)
+def test_old_copy_of_a_sole_voter_never_rejoins(cluster, lacks_a_boot, has_learner):
     founder, joiner = cluster.start(size=1)[1], Node(cluster, 2)
+    if has_learner:
+        learner = Node(cluster, 3)
+        learner.start("--join", founder.peer_address, peers=[learner])
+        raftlog("members", "add", "--learner", learner.member, "--at", founder.client_address)
+        learner.stop()
     backup = copy_running(founder)
     if lacks_a_boot:
         founder.stop()
@@ -94,10 +101,10 @@ def test_old_copy_of_a_sole_voter_stops_leading(cluster, lacks_a_boot):
     assert joiner.call("GET", "key") == "new"
     founder.kill()
     founder.log = backup
-    founder.start(peers=[founder, joiner])
-    cluster.wait_until(lambda: "was rolled back" in founder.stderr, "the node detects the rollback")
-    assert founder.status()["role"] != "leader"
-    founder.stop()
+    for peers in [founder, joiner], [founder]:
+        founder.start(peers=peers)
+        assert founder.wait() != Exit.OK
+    assert "old copy of a sole voter" in founder.stderr
     assert has_loss_record(founder)
 
 

@@ -924,22 +924,19 @@ import Testing
       if members == [2] { hosts.kill(3) }
       try await hosts.sleep(for: .seconds(10))
     }
-    var acknowledged = 2
     for _ in 0..<2 {
       try hosts.restart(1)
-      // A replica that learns of its rollback before it leads can follow the other members.
-      let index = try? await hosts.run { try await hosts[1].group("a")?.append([3]) }
-      if index != nil { acknowledged += 1 }
+      #expect((try? await hosts.run { try await hosts[1].group("a")?.append([3]) }) == nil)
       hosts.advance(by: .seconds(5))
       #expect(!hosts.isUp(1) || !hosts[1].readiness().isReady)
     }
     hosts.kill(1)
     hosts[disksOf: 1]["host1/directory"] = nil
     for id in [1, 3] as [NodeID] where !hosts.isUp(id) { try hosts.restart(id) }
-    try await hosts.run(timeout: .seconds(100)) { [acknowledged] in
+    try await hosts.run(timeout: .seconds(100)) {
       try await hosts.sleep(for: .seconds(30))
       #expect(hosts[1].readiness().isReady)
-      #expect(try await entryCount(hosts[2]) == acknowledged)
+      #expect(try await entryCount(hosts[2]) == 2)
     }
   }
 

@@ -89,11 +89,14 @@ import Testing
     #expect(fixture.node.durableLossRecord == LossRecord(term: 2, upperBound: nil))
   }
 
-  @Test func rolledBackLeaderStepsDownAndSavesLossRecord() throws {
+  @Test func rolledBackSoleVoterHaltsAfterSavingLossRecord() throws {
     let fixture = try SingleNodeFixture()
+    fixture.autoCompletes = false
     fixture.step(.peerObservedRollback(2))
-    fixture.advanceTime(.seconds(10))
-    #expect(fixture.node.roleKind == .follower)
+    #expect(fixture.node.roleKind == .halted && fixture.halt == nil)
+    fixture.autoCompletes = true
+    fixture.runPendingJobs()
+    #expect(fixture.halt?.isRestartable == false)
     #expect(fixture.node.durableLossRecord == LossRecord(term: 1, upperBound: nil))
   }
 

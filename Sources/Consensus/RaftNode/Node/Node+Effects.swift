@@ -51,10 +51,15 @@ extension Node {
     case .halt(let reason):
       writes.dropHeldMessages()
       receiver.dropReply()
-      if case .voteLost(let observed, _) = reason {
-        // Save a loss record before halting. Peers keep the observed term only in memory, so they
-        // may be unable to report the rollback again.
-        let record = LossRecord(term: observed, upperBound: nil).merged(with: core.lossRecord)
+      let record: LossRecord? =
+        switch reason {
+        case .voteLost(let observed, _):
+          LossRecord(term: observed, upperBound: nil).merged(with: core.lossRecord)
+        case .inconsistentState: core.lossRecord
+        default: nil
+        }
+      if let record {
+        // Save the loss record before halting. Peers may be unable to report the rollback again.
         let ticket = state.submit { (engine) throws(LogError) in
           try engine.save(lossRecord: record)
         }

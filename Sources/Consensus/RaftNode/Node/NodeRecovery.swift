@@ -204,7 +204,7 @@ package struct NodeRecovery: Sendable {
       ? recordedMemberCount == 1 && (members.count <= 1 || isCountNewer)
       : members.map(\.incarnation) == [log.vote.incarnation]
     // Learners can supply single entries, but after a loss only a leader could help.
-    guard isAlone || log.vote.isSoleVoter && log.loss != nil,
+    guard isAlone || log.vote.isSoleVoter && lossRecord != nil,
       mayBeOutdated || !unreadable.isSubset(of: rebuildable) || incompleteRetainedRange != nil
     else {
       let action =
