@@ -47,7 +47,7 @@ public struct NodeError: Error, Hashable, Sendable, CustomStringConvertible {
       code: reason.isRestartable ? .halted : .inconsistent,
       message: (path.map { "\($0): " } ?? "") + "\(reason)")
     switch reason {
-    case .voteLost, .twoLeaders, .conflictBelowCommit: isContradicted = true
+    case .voteLost, .twoLeaders, .conflictBelowCommit, .outdatedSoleVoter: isContradicted = true
     default: break
     }
   }

@@ -26,6 +26,11 @@ public enum HaltReason: Hashable, Sendable {
 }
 
 extension HaltReason {
+  /// It may have written other entries in the terms that it has lost, which no leader can detect.
+  package static let outdatedSoleVoter = inconsistentState(
+    "it is an old copy of a sole voter, or has lost a change of members (if the other members cannot "
+      + "elect a leader, run `raftlog recover-quorum` on the most advanced one)")
+
   /// Whether the node can be restarted without risk to committed data.
   ///
   /// If false, an operator must investigate first. A restart could lose acknowledged entries or

@@ -128,7 +128,7 @@ struct Follower: ~Copyable {
       server.send(.appendReply(reply), to: leader)
       return nil
     }
-    detectLostEntries(request, &server)
+    if let reason = detectLostEntries(request, &server) { return reason }
     if let index = server.log.conflictBelowCommit(with: request) {
       return .conflictBelowCommit(index, commit: server.log.commit)
     }
@@ -193,11 +193,15 @@ struct Follower: ~Copyable {
 
   /// Sets a loss record if the log is missing an entry that this node acknowledged during an
   /// earlier boot. Later entries may have been lost too, so the record has no upper bound.
-  private func detectLostEntries(_ request: AppendRequest, _ server: inout ServerState) {
+  private func detectLostEntries(_ request: AppendRequest, _ server: inout ServerState)
+    -> HaltReason?
+  {
     guard let acknowledged = request.acknowledged,
       acknowledged.index > server.log.commit, !server.log.contains(acknowledged)
-    else { return }
+    else { return nil }
+    let wasSoleVoter = server.isSoleVoter
     server.recordUnboundedLoss()
+    return wasSoleVoter ? .outdatedSoleVoter : nil
   }
 
   /// Clears the loss record if this node has caught up.

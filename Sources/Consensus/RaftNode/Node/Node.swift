@@ -248,8 +248,7 @@ package struct Node: ~Copyable {
       state.report(.rolledBack(witness: peer))
       let wasSoleVoter = core.isSoleVoter
       step(.rolledBack)
-      // It may have written other entries in the terms that it has lost, which no leader can detect.
-      if wasSoleVoter { step(.stop(.inconsistentState("it is an old copy of a sole voter"))) }
+      if wasSoleVoter { step(.stop(.outdatedSoleVoter)) }
     case .receivedPartialMessage(let peer, let incarnation):
       if core.incarnation(of: peer) == incarnation { step(.receivedPartialMessage(peer)) }
     case .unreachable(let peer): step(.unreachable(peer))
