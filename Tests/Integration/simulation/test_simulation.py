@@ -30,6 +30,8 @@ def test_raft_cores(seeds):
 
 def test_clusters(seeds):
     simulate("cluster", seeds(300))
+    # A full follower holds an acknowledgement for entries that a later leader replaces.
+    simulate("cluster", "--seed=97548502")
 
 
 @pytest.mark.extended

@@ -102,6 +102,16 @@ struct DurabilityTracker {
     return held[votes].map(\.effect)
   }
 
+  /// Drops the held replies to earlier leaders. A retry does not write the entries that a later leader
+  /// has replaced, although it completes their writes.
+  mutating func dropAcknowledgements(before term: Term) {
+    held.removeAll {
+      guard case .send(let packet) = $0.effect, case .appendReply = packet.envelope.message
+      else { return false }
+      return packet.envelope.term < term
+    }
+  }
+
   /// Drops all held messages.
   mutating func dropHeldMessages() { held = [] }
 }

@@ -160,6 +160,7 @@ extension Node {
       return true
     }
     if let write = writes.complete(through: engine.durableTicket) {
+      if diskFull != nil { writes.dropAcknowledgements(before: core.term) }
       state.effects += writes.release()
       step(.durable(write))
       madeProgress = true
