@@ -13,8 +13,8 @@ import Raft
 /// Invariants:
 /// - Entries that the engine could not write stay in the entry cache, and messages that depend on
 ///   them are not sent.
-/// - A retry truncates only entries that do not match the core's log. Matching entries may already
-///   be on disk, and are kept instead of being deleted and written again.
+/// - A retry truncates only entries that do not match the core's log, or that a received segment
+///   replaces. Other entries that are already on disk are kept.
 enum DiskFullState {
   /// No entries are submitted to the engine until the given time.
   case waiting(until: Duration)
@@ -63,7 +63,7 @@ extension Node {
       diskFull = .waiting(until: now + DiskFullState.retryInterval)
       return
     }
-    let matchIndex = engineMatchIndex
+    let matchIndex = max(receiver.retryIndex(matching: engineMatchIndex), core.durableIndex)
     var lastTicket: Ticket?
     if engine.lastIndex > matchIndex {
       lastTicket = state.submit { (engine) throws(LogError) in

@@ -167,6 +167,13 @@ struct FileReceiver: ~Copyable {
     return node.submit { (engine) throws(LogError) in try engine.adopt(segment) }
   }
 
+  /// Returns the index after which a retry writes. A waiting segment can be added only as a whole,
+  /// even if a failed truncation has left its first entries in the log.
+  func retryIndex(matching index: LogIndex) -> LogIndex {
+    guard let info = adopting?.info, index < info.last.index else { return index }
+    return min(index, info.previous.index)
+  }
+
   /// Resubmits a segment that was waiting for disk space, and returns the request's ticket. Returns
   /// `nil` if no such segment starts at `matchIndex + 1`, or if the engine rejects the request.
   ///
