@@ -11,7 +11,7 @@
 public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: ClusterNode,
   @unchecked Sendable
 {
-  private let codec: LogCodec<Machine.Command>
+  private let codec: CommandCodec<Machine.Command, Machine.Output>
 
   /// Creates a node for state in memory. It has no effect until it is run.
   ///
@@ -24,7 +24,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     _ machine: sending Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
     configuration: NodeConfiguration
   ) where Machine: StateMachine {
-    self.codec = codec.command
+    self.codec = codec
     let state = InMemoryReplica(machine, codec: codec, observer: configuration.outputObserver)
     super.init(configuration, state: state)
   }
@@ -40,7 +40,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
     _ machine: Machine, codec: CommandCodec<Machine.Command, Machine.Output>,
     configuration: NodeConfiguration
   ) where Machine: PersistentStateMachine {
-    self.codec = codec.command
+    self.codec = codec
     let executor = BlockingExecutor()
     let state = PersistentReplica(
       machine, codec: codec, executor: executor, observer: configuration.outputObserver,
@@ -89,7 +89,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   ) async throws(ReplicatedLogError) -> (output: Machine.Output, index: LogIndex) {
     try await request("perform") { (runtime) throws(ReplicatedLogError) in
       var envelope = try envelope(for: command, key: idempotencyKey)
-      var options = ProposalOptions(
+      let options = ProposalOptions(
         fence: fence, spaceUse: Machine.freesSpace(command) ? .deletion : .growth)
       if case let version = Machine.requiredVersion(for: command), version > runtime.activeVersion {
         try await runtime.waitUntilActive(version: version)
@@ -107,16 +107,11 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
           return (try await reply.value(), waiter.commandIndex)
         } catch {
           guard error.code != .cancelled, !error.isOutputEvicted else { throw error }
-          // A repetition adds no data, and must not be told that its command had no effect.
-          if error.isLackOfSpace, options.spaceUse == .growth, idempotencyKey != nil {
+          // A repetition needs no entry, and must not be told that its command had no effect.
+          if error.isLackOfSpace, idempotencyKey != nil {
             do throws(ReplicatedLogError) {
-              if try await runtime.hasApplied(key: envelope.key) { options.spaceUse = .deletion }
-            } catch { throw uncertain ?? error }
-            if options.spaceUse == .deletion {
-              let message = "the command was executed, but its output is unavailable; try again"
-              uncertain = ReplicatedLogError(.unknownOutcome, message)
-              continue
-            }
+              if let result = try await runtime.result(of: envelope.key, codec) { return result }
+            } catch { throw error.isOutputEvicted ? error : uncertain ?? error }
           }
           guard error.mayHaveTakenEffect else { throw uncertain ?? error }
           guard let deadline, runtime.host.now < deadline else { throw error }
@@ -134,7 +129,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
         .invalidRequest,
         "the idempotency key has \(count) bytes; use 1 to \(CommandEnvelope.keyBytesMax) bytes")
     }
-    let encoded = try codec.payload(for: command)
+    let encoded = try codec.command.payload(for: command)
     return CommandEnvelope(key: key.map { Bytes($0) } ?? Bytes(), command: encoded)
   }
 
@@ -159,7 +154,8 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
           .invalidRequest, "entry \(index) is not an applied command (applied index \(state.index))"
         )
       }
-      return try codec.value(of: CommandEnvelope(decoding: entry.payload).command, at: index)
+      return try codec.command.value(
+        of: CommandEnvelope(decoding: entry.payload).command, at: index)
     }
   }
 
@@ -270,7 +266,7 @@ public final class ReplicatedStateMachine<Machine: StateMachineProtocol>: Cluste
   /// This method is never inlined, so that only an upgrade pays for its type metadata.
   @inline(never)
   private func rejection(of payload: Bytes, active: Int) -> ReplicatedLogError? {
-    guard let command = try? codec.decode(payload),
+    guard let command = try? codec.command.decode(payload),
       case let version = Machine.requiredVersion(for: command), version > active
     else { return nil }
     return ReplicatedLogError(

@@ -236,9 +236,12 @@ package final class NodeHandle: Sendable {
     try await unsafe read(consistency) { SummaryWaiter($0) }
   }
 
-  /// Returns whether a command with this idempotency key has been applied, as a linearizable read.
-  package func hasApplied(key: Bytes) async throws(ReplicatedLogError) -> Bool {
-    try await unsafe read(.linearizable) { SummaryWaiter($0, key: key) }.hasKey
+  /// Returns the result of the command with this idempotency key, if any, as a linearizable read.
+  package func result<Output>(of key: Bytes, _ codec: CommandCodec<some Any, Output>)
+    async throws(ReplicatedLogError) -> (output: Output, index: LogIndex)?
+  {
+    let state = try await unsafe read(.linearizable) { SummaryWaiter($0, key: key) }
+    return try state.record?.result(at: state.index, codec: codec.output)
   }
 
   /// Makes one attempt at a linearizable read, without waiting for a leader.

@@ -256,6 +256,26 @@ private struct Deleter: StateMachine, Codable {
     try cluster.perform(Blobs.set(0))
   }
 
+  @Test func repeatedKeysTakeNoSpaceOnAFullDisk() async throws {
+    let output = LogCodec<Void>(encode: { _ in [] }, decode: { _ in })
+    let cluster = try TestCluster(nodes: 1) {
+      ReplicatedStateMachine(
+        IndexedBlobs(), codec: CommandCodec(command: Blobs.codec, output: output), configuration: $0
+      )
+    }
+    cluster[diskOf: 1].capacity = 2 * Self.capacity
+    cluster.advance(by: .seconds(1))
+    let stored = (0..<256).filter {
+      (try? cluster.perform(Blobs.set($0), idempotencyKey: "\($0)")) != nil
+    }
+    let last = try await cluster.status(of: 1).last
+    for key in stored { try cluster.perform(Blobs.set(key), idempotencyKey: "\(key)") }
+    #expect(try await cluster.status(of: 1).last == last && stored.count > 20)
+    try cluster.perform(Blobs.delete(0))
+    cluster.advance(by: .seconds(3))
+    try cluster.perform(Blobs.set(0))
+  }
+
   /// A command that only reorders the state can undo its compression.
   @Test func compressibleStateCountsWithItsFullSize() throws {
     let cluster = try Blobs.cluster(nodes: 1)

@@ -333,7 +333,7 @@ package final class Applier: @unchecked Sendable {
       guard let state else { return reader.fail(.stopped) }
       if let reader = reader as? SummaryWaiter {
         var summary = state.summary(at: applied)
-        summary.hasKey = reader.key.map(state.hasKey) ?? false
+        summary.record = reader.key.flatMap(state.record)
         reader.succeed(summary)
       } else {
         state.complete(reader)

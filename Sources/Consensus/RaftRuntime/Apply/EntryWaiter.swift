@@ -57,7 +57,7 @@ package class AnyReadWaiter: EntryWaiter, @unchecked Sendable {
 /// Waits for the applied index and the retained range of any kind of state.
 final class SummaryWaiter: AnyReadWaiter, @unchecked Sendable {
   private let reply: Reply<AppliedState>
-  /// See `AppliedState.hasKey`.
+  /// See `AppliedState.record`.
   let key: Bytes?
 
   init(_ reply: Reply<AppliedState>, key: Bytes? = nil) { (self.reply, self.key) = (reply, key) }

@@ -50,8 +50,8 @@ package protocol ReplicaState: AnyObject, Sendable {
   /// Passes the state machine to a reader.
   func complete(_ reader: AnyReadWaiter)
 
-  /// Returns whether a command with this idempotency key has been applied.
-  func hasKey(_ key: Bytes) -> Bool
+  /// Returns the outcome of the applied command with this idempotency key, if any.
+  func record(of key: Bytes) -> IdempotencyTable.Record?
 
   /// Describes the state after the entry at `index`, which is the last applied entry.
   func summary(at index: LogIndex) -> AppliedState
@@ -70,7 +70,7 @@ extension ReplicaState {
   package func apply(_ command: RetentionCommand, at index: LogIndex) {}
   package func didRecover(nonce: UInt64) {}
   package func requireNoData() {}
-  package func hasKey(_ key: Bytes) -> Bool { false }
+  package func record(of key: Bytes) -> IdempotencyTable.Record? { nil }
   package func adopt(into group: UID) {}
   package func open(
     group: UID, incarnation: UID, lastIndex: LogIndex, epochID: (LogIndex) throws -> UInt64?,
@@ -108,8 +108,8 @@ package struct AppliedState: Sendable {
   package var liveData: LiveData?
   /// Set only for a plain replicated log.
   package var retention: RetentionState?
-  /// Whether the state has the idempotency key that the reader asked for.
-  var hasKey = false
+  /// The outcome for the idempotency key that the reader asked for.
+  var record: IdempotencyTable.Record?
   /// Set only for a state that is captured for a snapshot.
   package var epochs: EpochHistory?
 

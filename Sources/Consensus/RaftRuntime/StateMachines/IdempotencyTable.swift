@@ -56,7 +56,7 @@ package struct IdempotencyTable: Sendable {
   private var firstSequence: Int { records.first?.sequence ?? 0 }
   package var allRecords: [Record] { Array(records) }
 
-  func contains(_ key: Bytes) -> Bool { sequences[key] != nil }
+  func record(of key: Bytes) -> Record? { sequences[key].flatMap { self[$0] } }
 
   package subscript(sequence: Int) -> Record? {
     sequence >= firstSequence ? records[sequence - firstSequence] : nil
@@ -154,14 +154,24 @@ extension IdempotencyTable.Record {
     return writer.finish()
   }
 
-  /// Completes the proposer of a repeated command with the output of the original command.
-  func reply<Output>(to proposer: AnyProposalWaiter, codec: LogCodec<Output>?) {
+  /// Returns the output and the index of the original command, for a repetition at `position`.
+  func result<Output>(at position: LogIndex, codec: LogCodec<Output>?) throws(ReplicatedLogError)
+    -> (output: Output, index: LogIndex)
+  {
     guard let output, let codec,
       case .success(let value) = Result(catching: { try codec.decode(output) })
-    else { return proposer.fail(.outputNotCached(at: index)) }
+    else { throw .outputNotCached(at: index) }
     // A key that was adopted with a database has an index of the old cluster.
-    proposer.originalIndex = min(index, proposer.index)
-    unsafe proposer.succeed(unchecked: value)
+    return (value, min(index, position))
+  }
+
+  /// Completes the proposer of a repeated command.
+  func reply<Output>(to proposer: AnyProposalWaiter, codec: LogCodec<Output>?) {
+    do {
+      let original = try result(at: proposer.index, codec: codec)
+      proposer.originalIndex = original.index
+      unsafe proposer.succeed(unchecked: original.output)
+    } catch { proposer.fail(error) }
   }
 }
 

@@ -339,7 +339,7 @@ package final class PersistentReplica<Machine: PersistentStateMachine>: ReplicaS
 
   package func complete(_ reader: AnyReadWaiter) { unsafe reader.succeed(unchecked: machine) }
 
-  package func hasKey(_ key: Bytes) -> Bool { keys.contains(key) }
+  package func record(of key: Bytes) -> IdempotencyTable.Record? { keys.record(of: key) }
 
   package func summary(at index: LogIndex) -> AppliedState {
     AppliedState(
