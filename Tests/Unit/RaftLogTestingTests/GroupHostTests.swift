@@ -1060,6 +1060,32 @@ import Testing
     }
   }
 
+  @Test(arguments: [1, 8])
+  func followerThatFillsTheDiskDoesNotStopOtherGroups(count: Int) async throws {
+    try await withHosts(configure: { ($0.reserveBytes, $0.balancesLeaders) = (16 << 20, false) }) {
+      hosts in
+      let (leader, small) = (leader(hosts), leader(hosts) % 3 + 1)
+      for i in 0..<count { try await hosts[small].create("b\(i)", members: [small]).append([1]) }
+      hosts.platform(of: small).capacity = 18 << 20
+      var (random, last) = (SplitMix64(seed: 1), LogIndex(0))
+      let payload = Bytes((0..<40_000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+      for _ in 0..<600 {
+        last = try await hosts[leader].group("a")!.append(payload)
+        try await hosts.sleep(for: .milliseconds(20))
+      }
+      for i in 0..<10 { try await hosts[leader].create("g\(i)", members: [leader]) }
+      for _ in 0..<3 {
+        try hosts.restart(small)
+        try await hosts.sleep(for: .seconds(20))
+        for i in 0..<count { #expect(try await entryCount(hosts[small], in: "b\(i)") == 1) }
+      }
+      try await hosts[leader].group("a")!.trim(before: last)
+      try await hosts.sleep(for: .seconds(60))
+      #expect(try await entryCount(hosts[small]) == 1)
+      try await hosts[small].group("b0")!.append(payload)
+    }
+  }
+
   @Test func smallDiskThatAnotherProcessFillsHasAReserve() async throws {
     try await withHosts(1, members: [1], configure: { $0.reserveBytes = 16 << 20 }) { hosts in
       // The first capacity makes the host give up the reserve of its unlimited disk.

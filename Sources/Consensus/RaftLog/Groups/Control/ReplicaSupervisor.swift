@@ -243,7 +243,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
     else { return }
     stored = nil
     let opened = Promise<Void, Never>()
-    let replica = ReplicaHost(group, in: runtime) { [weak self] in
+    let replica = ReplicaHost(group, in: runtime) { [weak self, floor = runtime.disk.floor] in
+      floor.endRecovery(of: directory)
       opened.succeed(())
       self?.signal()
     }

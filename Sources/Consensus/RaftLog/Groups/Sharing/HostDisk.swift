@@ -113,7 +113,7 @@ final class HostDisk: Sendable {
     var problem: String?
     let (free, reserve) = (root.freeBytes, configuration.reserveBytes)
     do {
-      if free < 2 * floor.bytes {
+      if floor.takeRefusedRecovery() || free < 2 * floor.bytes {
         try executor.run(.remove("reserve"))
       } else {
         let size = (try? root.open("reserve", .read).size()) ?? 0
