@@ -28,6 +28,8 @@ package struct DiskExecutor: ~Copyable {
         didStep()
       } catch {
         if let name = step.fileName { close(name) }
+        // The engine may delete the files of the earlier renames, and needs their space.
+        if case .rename = step { for case .rename(_, let name) in steps { close(name) } }
         return StepFailure(step: step, error: error)
       }
     }

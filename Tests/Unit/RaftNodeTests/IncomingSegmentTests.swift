@@ -50,13 +50,13 @@ import Testing
     return (info, try disk.open(sealed.record.fileName, .read).read(seal.size, at: 0))
   }
 
-  private func send(_ info: SegmentInfo, _ file: Bytes) {
+  private func send(_ info: SegmentInfo, _ file: Bytes, term: Term = 1) {
     for start in stride(from: 0, to: file.count, by: 10_000) {
       let range = start..<min(start + 10_000, file.count)
       let chunk = FileChunk(
         file: .segment(info), offset: range.lowerBound, bytes: range.count, epoch: epoch,
         firstContactIndex: 10)
-      fixture.deliver(.chunk(chunk), from: leader, term: 1, chunk: file[range])
+      fixture.deliver(.chunk(chunk), from: leader, term: term, chunk: file[range])
     }
   }
 
@@ -191,6 +191,83 @@ import Testing
     small.send(info, file)
     let decline = FileChunkReply(uid: info.uid, received: nil, epoch: small.epoch)
     #expect(small.lastSent == .chunkReply(decline))
+  }
+
+  /// Sends an entry for each size, in batches of their own.
+  private func append(
+    _ sizes: [Int], after previous: LogPosition = LogPosition(), term: Term, commit: LogIndex = 0
+  ) throws {
+    let indices = previous.index + 1...previous.index + LogIndex(sizes.count)
+    let batches = try zip(indices, sizes).map { index, size in
+      var builder = BatchBuilder(group: fixture.node.group, firstIndex: index)
+      builder.append(Bytes([UInt8](repeating: 1, count: size)).span, kind: .data, term: term)
+      return try Batch(builder.finish(.none).body)
+    }
+    let request = AppendRequest(
+      previous: previous, entries: LogSlice(indices, term: term, bytes: sizes.reduce(0, +)),
+      commit: commit, epoch: epoch, firstContactIndex: 10)
+    fixture.deliver(.append(request), from: leader, term: term, batches: batches)
+  }
+
+  private func retryWrites(capacity: Int?) {
+    (fixture.disk.capacity, fixture.autoCompletes) = (capacity, true)
+    fixture.runPendingJobs()
+    for _ in 0..<10 { fixture.advanceTime(.milliseconds(300)) }
+  }
+
+  @Test func adoptionIsRetriedIfTheDirectoryCannotGrow() throws {
+    let (info, file) = try makeSegment(1...5, previousTerm: 0)
+    fixture.disk.willMutate = { [unowned disk = fixture.disk] _ in
+      // The segment that follows the received one gets its name first.
+      guard disk.faults.isEmpty,
+        try! disk.list().contains(where: { SegmentName($0.name)?.firstIndex == 6 })
+      else { return }
+      disk.faults = [.fail(call: disk.mutationCount + 1, errno: 28)]
+    }
+    send(info, file)
+    retryWrites(capacity: nil)
+    #expect(fixture.didReportDiskFull && fixture.halt == nil && fixture.node.applied == 5)
+    try expectIntact(through: 5)
+  }
+
+  @Test func waitingSegmentIsAppliedBeforeEntriesThatDoNotFit() throws {
+    let (info, file) = try makeSegment(1...5, previousTerm: 0)
+    fixture.autoCompletes = false
+    send(info, file)
+    for _ in 0..<3 { fixture.runPendingJobs() }
+    retryWrites(capacity: 0)
+    try append([6 << 20], after: info.last, term: 2, commit: 6)
+    try #require(fixture.node.applied == 0 && fixture.node.lastPosition.index == 6)
+    retryWrites(capacity: 5 << 20)
+    #expect(fixture.node.applied == 5)
+  }
+
+  @Test func replacedEntriesDoNotDelayThoseThatFit() throws {
+    fixture.step(.deadline)
+    fixture.disk.capacity = 5 << 20
+    try append([1, 1, 6 << 20], term: 1)
+    try append([1, 6 << 20], term: 2, commit: 2)
+    retryWrites(capacity: 5 << 20)
+    #expect(fixture.node.lastPosition.index == 2 && fixture.node.applied == 1)
+  }
+
+  /// The first leader's entries return in a segment (Raft paper, figure 8).
+  @Test(arguments: [2, 5]) func segmentReplacesEntriesOfAFailedTruncation(count: Int) throws {
+    let (info, file) = try makeSegment(1...5, previousTerm: 0)
+    try append(Array(repeating: 1, count: count), term: 1)
+    fixture.autoCompletes = false
+    fixture.holdsLogJobs = true
+    try append([1], term: 2)
+    send(info, file, term: 3)
+    for _ in 0..<10 { fixture.runPendingJobs() }
+    fixture.holdsLogJobs = false
+    retryWrites(capacity: 0)
+    try #require(fixture.didReportDiskFull && fixture.node.lastPosition == info.last)
+    retryWrites(capacity: nil)
+    #expect(fixture.node.applied == 5)
+    #expect(try !fixture.disk.list().contains { $0.name.hasSuffix(".tmp") })
+    try fixture.reopen()
+    #expect(fixture.node.lastPosition == info.last)
   }
 
   /// The disk fills up after the file is received but before the log has adopted it.

@@ -40,7 +40,9 @@ final class SingleNodeFixture {
   var snapshotBytes: Int?
   /// Set to `false` to queue disk jobs until `runPendingJobs()` is called.
   var autoCompletes = true
-  private var pendingJobs: [DiskJob] = []
+  /// Set to `true` to make `runPendingJobs()` run only the jobs for snapshots and received files.
+  var holdsLogJobs = false
+  private var pendingJobs: [(isForLog: Bool, job: DiskJob)] = []
   private var capturedState = Bytes()
   private let options: NodeOptions
   private var now = Duration.zero
@@ -93,9 +95,9 @@ final class SingleNodeFixture {
 
   /// Runs the queued disk jobs. Any jobs that they trigger wait for the next call.
   func runPendingJobs() {
-    let jobs = pendingJobs
-    pendingJobs = []
-    for job in jobs { step(execute(job)) }
+    let jobs = pendingJobs.filter { !holdsLogJobs || !$0.isForLog }
+    pendingJobs.removeAll { !holdsLogJobs || !$0.isForLog }
+    for (_, job) in jobs { step(execute(job)) }
   }
 
   /// Simulates a process restart, without closing the node first.
@@ -154,9 +156,9 @@ final class SingleNodeFixture {
   /// Executes an effect and returns its completion event, if it completes immediately.
   private func execute(_ effect: NodeEffect) -> NodeEvent? {
     switch effect {
-    case .execute(_, let job):
+    case .execute(let lane, let job):
       if autoCompletes { return execute(job) }
-      pendingJobs.append(job)
+      pendingJobs.append((lane != .snapshots, job))
     case .send(let packet): sent.append(packet.envelope.message)
     case .sendChunk(let envelope, _): sent.append(envelope.message)
     case .restoreSnapshot(_, let uid): return .snapshotRestored(uid)

@@ -30,6 +30,11 @@ struct DurabilityTracker {
     writes.append((id, ticket, last))
   }
 
+  /// Stops the pending writes from waiting for a retry of entries that the core has removed.
+  mutating func truncate(after index: LogIndex) {
+    for i in head..<writes.count { writes[i].last = min(writes[i].last, index) }
+  }
+
   /// Clears the tickets of failed requests, so that their writes wait for a retry.
   mutating func markFailed(_ tickets: [ClosedRange<Ticket>]) {
     for i in head..<writes.count {

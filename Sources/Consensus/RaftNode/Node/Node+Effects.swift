@@ -20,6 +20,7 @@ extension Node {
         write,
         isWaitingForSpace
           ? nil : state.submit { (engine) throws(LogError) in try engine.truncate(after: index) })
+      writes.truncate(after: index)
     case .send(let envelope, let write): send(envelope, after: write, with: attachment)
     case .fetch(let fetch, _, let after, let bytesMax, let allowsSegment):
       self.fetch(fetch, after, bytesMax, allowsSegment: allowsSegment)
@@ -72,8 +73,9 @@ extension Node {
   // MARK: Entries
 
   private mutating func append(_ write: WriteID, _ append: Append, with attachment: Attachment) {
-    if case .segment = append.origin { return adopt(write, append, with: attachment) }
     let slice = append.entries
+    if append.truncates { writes.truncate(after: slice.first - 1) }
+    if case .segment = append.origin { return adopt(write, append, with: attachment) }
     if append.truncates {
       state.entryCache.truncate(after: slice.first - 1)
       if !isWaitingForSpace {

@@ -192,7 +192,13 @@ package enum NodeOpener {
     var engine = LogEngine(plan.opened, options: options.engine, seed: seed ^ 0xD1B5_4A32)
     engine.exemptNextSegmentFromQuota()
     let snapshot = recovery?.snapshot
-    if let info = snapshot?.info { try completeInstallation(info, &engine, directory) }
+    if let info = snapshot?.info {
+      do { try completeInstallation(info, &engine, directory) } catch {
+        // The engine does not know of the headroom yet, or of a reserve that was reduced.
+        guard error.code == .diskFull, LogOpener.releaseReserve(directory) else { throw error }
+        try completeInstallation(info, &engine, directory)
+      }
+    }
     for warning in engine.drainWarnings() { reporter.report(warning: warning) }
     let committed =
       snapshot?.info.configuration ?? ConfigurationEntry(index: 0, configuration: Configuration())
@@ -348,5 +354,4 @@ package enum NodeOpener {
     var driver = SynchronousDriver(directory: directory, onFailure: .reportToEngine)
     try driver.run(&engine, untilDurable: ticket)
   }
-
 }

@@ -70,7 +70,10 @@ extension Node {
         try engine.truncate(after: matchIndex)
       }
     }
-    lastTicket = receiver.retryAdoption(after: matchIndex, &state) ?? lastTicket
+    if let ticket = receiver.retryAdoption(after: matchIndex, &state) {
+      lastTicket = ticket
+      writes.markResubmitted(ticket, through: engine.lastIndex)
+    }
     let first = engine.lastIndex + 1
     for stored in state.entryCache.batches(from: first, through: .max, bytesMax: .max) ?? [] {
       let batch = state.haltingOnCorruption { () throws(FormatError) in try stored.trimmedBatch() }
@@ -85,7 +88,11 @@ extension Node {
     if lastTicket == nil {
       lastTicket = state.submit { (engine) throws(LogError) in try engine.sync() }
     }
-    guard let lastTicket else { return }
+    guard let lastTicket, state.pendingFailure == nil else { return }
+    precondition(
+      core.roleKind == .halted
+        || core.lastPosition == LogPosition(term: engine.terms.lastTerm, index: engine.lastIndex),
+      "a retry would acknowledge entries that it has not written")
     writes.markResubmitted(lastTicket)
     diskFull = .retrying(lastTicket)
   }

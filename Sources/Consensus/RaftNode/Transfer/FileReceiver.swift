@@ -183,12 +183,12 @@ struct FileReceiver: ~Copyable {
     return node.submit { (engine) throws(LogError) in try engine.adopt(segment) }
   }
 
-  /// Ends the adoption once the log contains the segment or a snapshot has superseded it.
+  /// Ends the adoption once the log contains the segment, or its entries are durable without it.
   mutating func endAdoptionIfDone(_ node: inout NodeState) {
     guard let segment = adopting else { return }
     if node.engine.fileName(of: segment.info.uid) != nil {
       adopting = nil
-    } else if node.core.terms.firstIndex > segment.info.last.index {
+    } else if node.core.durableIndex >= segment.info.last.index {
       adopting = nil
       node.snapshotLane.remove(segment.fileName)
     }

@@ -170,7 +170,7 @@ package enum LogOpener {
   }
 
   /// Deletes the reserve and the headroom for recovery, and returns whether that freed space.
-  private static func releaseReserve(_ directory: any StorageDirectory) -> Bool {
+  package static func releaseReserve(_ directory: any StorageDirectory) -> Bool {
     let names = [DirectoryEvidence.FileNames.reserve, DirectoryEvidence.FileNames.headroom]
     guard names.count(where: { (try? directory.remove($0)) != nil }) > 0 else { return false }
     do {

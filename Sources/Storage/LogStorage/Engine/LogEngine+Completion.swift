@@ -224,6 +224,13 @@ extension LogEngine {
       erasure = (tickets, cause, write.frameOffsets)
     case .marker, .fill:
       appender.markTainted()
+    case .adopt(let record, let update, _)
+    where step.fileName != allocator.preallocated?.name && error.operation == .rename
+      && !update.steps.contains(where: { $0.fileName == step.fileName }):
+      // The received file keeps its name for the retry. The manifest lists neither file.
+      _ = allocator.discardPreallocated()
+      cleaner.delete(temporaryFile: record.fileName)
+      failQueuedWrites(cause, [])
     case .roll, .truncateSegments, .reset, .adopt:
       guard let preallocated = allocator.preallocated, step.fileName == preallocated.name else {
         poison(LogError(poisoning: error))
