@@ -1073,7 +1073,9 @@ import Testing
         last = try await hosts[leader].group("a")!.append(payload)
         try await hosts.sleep(for: .milliseconds(20))
       }
-      for i in 0..<10 { try await hosts[leader].create("g\(i)", members: [leader]) }
+      // The directory group can take the disk below the floor of 2 MiB.
+      let platform = hosts.platform(of: small)
+      platform.capacity! -= Int(platform.root.freeBytes) - 1_800_000
       for _ in 0..<3 {
         try hosts.restart(small)
         try await hosts.sleep(for: .seconds(20))

@@ -256,11 +256,14 @@ import Testing
     let (info, file) = try makeSegment(1...5, previousTerm: 0)
     try append(Array(repeating: 1, count: count), term: 1)
     fixture.autoCompletes = false
-    fixture.holdsLogJobs = true
     try append([1], term: 2)
+    // Save the term, so that the truncation is next.
+    fixture.runPendingJobs()
+    fixture.holdsLogJobs = true
     send(info, file, term: 3)
     for _ in 0..<10 { fixture.runPendingJobs() }
     fixture.holdsLogJobs = false
+    fixture.disk.faults = [.fail(call: fixture.disk.mutationCount + 1, errno: 28)]
     retryWrites(capacity: 0)
     try #require(fixture.didReportDiskFull && fixture.node.lastPosition == info.last)
     retryWrites(capacity: nil)
