@@ -58,6 +58,9 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=127052998", "--small-disks")
     # While snapshots fail, a new leader lends the cleaner's room to useless deletions.
     simulate("runtime", "--seed=128000346", "--small-disks")
+    # The archive's entries and a follower's snapshot each fit on the leader, but not together.
+    simulate("runtime", "--seed=141002717", "--small-disks")
+    simulate("runtime", "--seed=141003025", "--small-disks")
 
 
 def test_backups(seeds):

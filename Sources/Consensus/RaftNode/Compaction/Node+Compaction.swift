@@ -70,8 +70,9 @@ extension Node {
     return isHeld ? first - 1 : .max
   }
 
+  /// Holds on the log overlap, but each must fit beside the snapshots that are held for followers.
   private func canHold(from index: LogIndex) -> Bool {
-    space.fits(logBytes: engine.bytes(after: index - 1))
+    space.fits(logBytes: engine.bytes(after: index - 1), snapshotBytes: sender.heldSnapshotBytes)
   }
 
   /// The last corrupt entry, if no peer can have it, and whether the state machine retains it.

@@ -25,6 +25,8 @@ struct FileSender: ~Copyable {
 
   /// The log keeps the entries after this index.
   private(set) var compactionLimit = LogIndex.max
+  /// The size of the held snapshots, other than the newest.
+  private(set) var heldSnapshotBytes = 0
   /// Whether any follower is catching up.
   private(set) var isHolding = false
   /// A snapshot whose transfers are waiting for the next snapshot.
@@ -98,6 +100,7 @@ struct FileSender: ~Copyable {
       files.append(info.name)
       fileBytes = bytes
     }
+    heldSnapshotBytes = fileBytes
     // A follower that lags by much more than a snapshot is better served by a new snapshot.
     let bytesMax = max(Self.heldBytesMin, bytesKept, 2 * newest.bytes)
     for need in needs where need.index + 1 >= node.core.terms.firstIndex {
