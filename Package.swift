@@ -157,12 +157,13 @@ let package = Package(
       "LogRecovery", "LogStorage", "RESPKeyspace", "Raft", "RaftLogToolSupport", "RaftNode",
       "RaftRuntime", arguments, system),
     program("Sources/Tools/walinspect", "LogInspection"),
+    cModule("Sources/Tools/CLogDispatchFix"),
     program(
-      "Sources/Tools/RaftLogCLI", "CLogPOSIX", "LogArchive", "LogBuffers", "LogFormat", "LogIO",
-      "LogInspection", "LogRecovery", "LogStorage", "RESPCodec", "RESPKeyspace", "RESPServer",
-      "Raft", "RaftClusterTools", "RaftLog", "RaftLogToolSupport", "RaftNode", "RaftTransport",
-      arguments, configuration, metrics, logging, nio("NIOCore"), nio("NIOHTTP1"), nio("NIOPosix"),
-      system),
+      "Sources/Tools/RaftLogCLI", "CLogDispatchFix", "CLogPOSIX", "LogArchive", "LogBuffers",
+      "LogFormat", "LogIO", "LogInspection", "LogRecovery", "LogStorage", "RESPCodec",
+      "RESPKeyspace", "RESPServer", "Raft", "RaftClusterTools", "RaftLog", "RaftLogToolSupport",
+      "RaftNode", "RaftTransport", arguments, configuration, metrics, logging, nio("NIOCore"),
+      nio("NIOHTTP1"), nio("NIOPosix"), system),
 
     cModule("Tests/Simulation/CLogSeed"),
     module(

@@ -1,4 +1,5 @@
 import ArgumentParser
+import CLogDispatchFix
 import RaftLogToolSupport
 
 /// The `raftlog` executable.

@@ -6,6 +6,7 @@ import re
 import resource
 import select
 import signal
+import time
 
 import pytest
 import redis
@@ -245,6 +246,22 @@ def test_scrub_without_descriptors_fails(cluster):
             resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (limit, 1024))
             connection.send(encode(b"RAFT", b"SCRUB"))
             assert connection.read_reply().startswith(error)
+
+
+def test_node_outlasts_a_lack_of_descriptors(cluster):
+    """Each `RAFT STATUS` starts a task, and Swift's runtime opens a file while tasks are queued."""
+    node = cluster.start(size=1)[1]
+    with Connection(node.client_port) as connection:
+        connection.send(encode(b"PING"))
+        connection.read_reply()
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, 1024))
+        end = time.monotonic() + 8
+        while time.monotonic() < end:
+            connection.send(encode(b"RAFT", b"STATUS") * 100)
+            for _ in range(100):
+                connection.read_reply()
+    resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (1024, 1024))
+    append(node, "s", 1, batch=1)
 
 
 BALANCED = [pytest.mark.extended, pytest.mark.needs("haproxy")]
