@@ -196,8 +196,8 @@ extension SessionTable {
     _ chunk: RawSpan, replies decode: (RawSpan) throws(FormatError) -> Reply
   ) throws(FormatError) {
     var reader = ByteReader(chunk)
-    lastSessionID = try reader.u64()
-    clock = try reader.u64()
+    lastSessionID = try reader.counter()
+    clock = try reader.counter()
     while reader.remaining > 0 {
       let id = try reader.u64()
       var session = Session(lastSequence: try reader.u64(), reply: nil, lastUsed: try reader.u64())
