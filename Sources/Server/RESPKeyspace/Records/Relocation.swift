@@ -298,6 +298,7 @@ extension Keyspace {
   @discardableResult
   package mutating func apply(_ relocation: CommittedRelocation, at index: LogIndex) -> Int {
     appliedIndex = index
+    let liveBytes = logUsage.liveBytes
     var moved = 0
     for (key, moves) in relocation.streams {
       guard case .stream? = storedItem(key)?.value else { continue }
@@ -305,7 +306,9 @@ extension Keyspace {
         moved += stream.relocate(moves, to: index, &usage)
       }
     }
-    if relocation.garbageBytes > 0, moved > 0, moved >= relocation.recordCount {
+    // Retention may have removed the moved records, and their extent with them.
+    let isIntact = moved > 0 && moved >= relocation.recordCount && logUsage.liveBytes == liveBytes
+    if relocation.garbageBytes > 0, isIntact {
       logUsage.addGaps(bytes: relocation.garbageBytes)
     }
     logUsage.didApplyEntry(bytes: relocation.payloadBytes)
