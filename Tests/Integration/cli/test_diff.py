@@ -2,7 +2,7 @@
 
 from harness.faults import overwrite
 from harness.output import has_line, quiet
-from harness.process import raftlog, walinspect
+from harness.process import Exit, raftlog, walinspect
 from harness.sample import FIRST_FRAME, crc32c, select
 
 
@@ -17,6 +17,14 @@ def test_log_equals_itself(intact):
 def test_different_payloads_differ(intact, log):
     log.append(["something", "else"])
     assert "differ" in quiet(differences(intact, log)).lines[-1]
+
+
+def test_logs_without_a_common_index_are_not_equal(log):
+    log.append(["one", "two"])
+    later = log.copy("later")
+    later.append(["three"])
+    raftlog("trim", "--data", later, "--through", 2)
+    assert "no common index" in walinspect("diff", log, later, status=Exit.NOT_FOUND).stdout
 
 
 def test_payloads_with_equal_checksums_differ():

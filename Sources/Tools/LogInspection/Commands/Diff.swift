@@ -15,7 +15,7 @@ struct Diff: ParsableCommand {
       Verifies every payload, then compares entries by index, term, kind and payload. An \
       entry that is corrupt or missing counts as a difference, even if both logs have the same \
       damage. Exit status: 0 the common range is equal; 1 the logs differ; 2 the entries are equal, \
-      but some may be stale.
+      but some may be stale; 66 the logs have no index in common, and are not both empty.
       """)
 
   @Argument(help: "The first log directory or segment file.", completion: .directory)
@@ -46,6 +46,8 @@ struct Diff: ParsableCommand {
         Output.printDiagnostic("note: \(log.path): \(doubt)")
       }
     }
+    let areEmpty = left.firstIndex > left.lastIndex && right.firstIndex > right.lastIndex
+    guard common != nil || areEmpty else { return .noLog }
     return diff.differences == 0 ? .clean : .differs
   }
 
