@@ -258,6 +258,12 @@ package struct SpaceBudget: Sendable {
     min(quotaFree, diskFree - snapshotBytes) - logBytes >= 3 * report.stepBytes
   }
 
+  /// Returns whether the disk stays below the threshold if the node quarantines a snapshot and eight
+  /// segments, which it never reclaims.
+  package func fitsQuarantine(snapshotBytes: Int) -> Bool {
+    diskFree - snapshotBytes >= (10 + 8) * report.stepBytes
+  }
+
   /// Returns the uncompressed size of the oldest live records, if moving them frees more than their
   /// size plus `slackBytes`. That keeps the log below about twice its live data.
   package func recordBytesWorthMoving(slackBytes: Int) -> Int? {

@@ -25,6 +25,8 @@ struct SnapshotStore {
   /// Whether this store has quarantined a corrupt snapshot. Further corrupt snapshots are deleted
   /// instead, so that a failing disk does not fill up.
   private var hasQuarantined = false
+  /// Whether the disk has room for a quarantined snapshot.
+  var allowsQuarantine = true
   /// The local snapshot that is being taken. It is set when the state is captured, and cleared when
   /// the snapshot has been published or discarded.
   private var inProgress: SnapshotInfo?
@@ -119,7 +121,7 @@ struct SnapshotStore {
     _ snapshot: SnapshotName, suffix: String, on lane: inout SnapshotLane
   ) {
     let (name, quarantine) = (snapshot.description, DirectoryEvidence.FileNames.quarantine)
-    guard !hasQuarantined else { return lane.remove(name) }
+    guard !hasQuarantined, allowsQuarantine else { return lane.remove(name) }
     hasQuarantined = true
     lane.append(
       [

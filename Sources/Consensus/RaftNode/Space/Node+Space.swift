@@ -270,6 +270,9 @@ extension Node {
     guard core.roleKind != .halted else { return }
     reportSpace()
     limitEngine(usage)
+    let allowsQuarantine = budget.fitsQuarantine(snapshotBytes: newestSnapshotBytes)
+    state.engine.allowQuarantine(allowsQuarantine)
+    state.snapshots.allowsQuarantine = allowsQuarantine
     reclaimSpace()
     if budget.isShort || sender.isHolding { space.deadline = now + .milliseconds(100) }
   }

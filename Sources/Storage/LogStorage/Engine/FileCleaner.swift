@@ -16,6 +16,8 @@ struct FileCleaner: ~Copyable {
   /// The number of files that may still be quarantined during this boot. The limit prevents
   /// recurring corruption from filling the disk.
   private var quarantineSlots = 8
+  /// Whether the disk has room for those files.
+  var allowsQuarantine = true
 
   var hasWork: Bool {
     !temporaryFiles.isEmpty || !droppedSegments.isEmpty || !corruptSegments.isEmpty
@@ -27,10 +29,10 @@ struct FileCleaner: ~Copyable {
 
   mutating func delete(segments names: [SegmentName]) { droppedSegments += names }
 
-  /// Schedules a corrupt segment to be quarantined instead of deleted. If `quarantineSlots` is
-  /// zero, the segment stays scheduled for deletion.
+  /// Schedules a corrupt segment to be quarantined instead of deleted. Without a slot or room,
+  /// the segment stays scheduled for deletion.
   mutating func quarantine(_ name: SegmentName, replacedByEdit edit: UInt64) {
-    guard quarantineSlots > 0 else { return }
+    guard quarantineSlots > 0, allowsQuarantine else { return }
     quarantineSlots -= 1
     droppedSegments.removeAll { $0 == name }
     corruptSegments.append((name, edit))

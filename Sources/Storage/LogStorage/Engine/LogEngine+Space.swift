@@ -116,6 +116,9 @@ extension LogEngine {
   /// Limits the size of new segments, but not to less than the initial size.
   package mutating func limitSegments(toBytes bytes: Int) { allocator.limit(toBytes: bytes) }
 
+  /// Sets whether a corrupt segment is quarantined or deleted once it has been repaired.
+  package mutating func allowQuarantine(_ isAllowed: Bool) { cleaner.allowsQuarantine = isAllowed }
+
   /// Lets the next segment exceed the quota, if it has the initial size.
   ///
   /// A log can exceed its quota when it opens, because the quota was lowered. Before a node can
