@@ -61,6 +61,8 @@ def test_runtime_on_small_disks(seed, scale):
     # The archive's entries and a follower's snapshot each fit on the leader, but not together.
     simulate("runtime", "--seed=141002717", "--small-disks")
     simulate("runtime", "--seed=141003025", "--small-disks")
+    # A comparison includes a follower that has no room for the leader's snapshot.
+    simulate("runtime", "--seed=141002700", "--small-disks")
 
 
 def test_backups(seeds):

@@ -67,6 +67,16 @@ extension Node {
     budget.report.isFull || cannotWrite || core.isFullUntilCleanerResumes
   }
   package var cannotWrite: Bool { space.hasWriteFailed || engine.isManifestStalled }
+  /// Describes the lack of space that keeps this node from catching up, if there is one.
+  package var spaceShortage: String? {
+    snapshotShortage ?? (isOutOfSpace ? "its disk is full" : nil)
+  }
+  private var snapshotShortage: String? {
+    let (index, bytes) = space.incomingSnapshot
+    guard max(snapshotIndex ?? 0, applied) < index, fileBytes + bytes > space.capacity ?? .max
+    else { return nil }
+    return "the disk has no room for the leader's snapshot of \(bytes) bytes; add space"
+  }
   /// Whether the node is short of space, so that snapshots and uploads must not be delayed.
   package var isLowOnSpace: Bool {
     budget.isShort || budget.needsSnapshot || sender.needsFreshSnapshot || !allFilesFit
@@ -295,7 +305,7 @@ extension Node {
         "the live data takes \(budget.liveBytes) bytes, and the threshold of a \(limit) with "
         + "\(budget.capacity) bytes is \(budget.thresholdBytes); "
         + (report.isBlocked ? "fix the failing snapshots" : "delete data") + " or \(remedy)"
-      state.report(.diskFull(LogError(code, message)))
+      state.report(.diskFull(LogError(code, snapshotShortage ?? message)))
     }
     step(.space(report))
   }

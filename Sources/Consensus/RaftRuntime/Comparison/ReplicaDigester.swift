@@ -69,9 +69,10 @@ final class ReplicaDigester: @unchecked Sendable {
     if job.unread == nil, index > 0, applied >= index {
       end(job, .failure("it restarted or received a snapshot during the comparison; try again"))
     }
-    // Without a leader, this node will not receive the entry.
+    // Without a leader or without space, this node will not receive the entry.
     if job.unread == nil, index > 0, let readiness = monitor.outage?.readiness,
       readiness.reason == .removed || readiness.reason == .noQuorum
+        || context.stage.member?.node.spaceShortage != nil
     {
       end(job, .failure("it cannot apply entry \(index): \(readiness)"))
     }

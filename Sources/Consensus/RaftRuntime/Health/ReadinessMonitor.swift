@@ -183,11 +183,12 @@ final class ReadinessMonitor: @unchecked Sendable {
       return .removed
     }
     if let stall { return stall }
+    let shortage = member.node.spaceShortage.map { "; \($0)" } ?? ""
     guard isActiveMember else {
       return Readiness(
         .joining,
         isListed || status.leader != nil
-          ? "this node is receiving the log and is not a full member yet"
+          ? "this node is receiving the log and is not a full member yet" + shortage
           : "this node is not a member; add it to the cluster")
     }
     if status.leader == nil, isUnconfirmed {
@@ -209,7 +210,7 @@ final class ReadinessMonitor: @unchecked Sendable {
       return Readiness(
         .catchingUp,
         "this node has applied \(Self.servedIndex(of: member, status)) of \(target) committed entries"
-          + (member.node.isOutOfSpace ? "; its disk is full" : ""))
+          + shortage)
     }
     guard isCommitStalled else { return .ready }
     let entry = "entry \(status.commit + 1)"
