@@ -18,6 +18,8 @@ final class MembershipSession {
   private static let leaderTimeout = Duration.seconds(15)
   /// How long to wait for a new member that neither applies entries nor receives a file.
   private static let stallTimeout = Duration.seconds(60)
+  /// The number of restarts after which the transfer of a snapshot no longer counts as progress.
+  private static let restartsMax = 3
 
   init(_ options: ConnectionOptions) throws { client = try AdminClient(options) }
 
@@ -84,6 +86,7 @@ final class MembershipSession {
   {
     let progress = ProgressLine("node \(id) is catching up")
     var (position, lastProgress) = ([String?](), ContinuousClock.now)
+    var (receivedBytes, restartCount) = (0, 0)
     while true {
       guard let member = try members().first(where: { $0.id == id }) else {
         throw CommandFailure(.ioError, "node \(id) was removed before it became a voter")
@@ -106,15 +109,24 @@ final class MembershipSession {
       // A node whose state machine is stuck keeps storing entries, so `match` is no sign of
       // progress.
       let current = [member.fields["applied"], member.fields["file"]]
-      // The restore of a snapshot can take any time, and reports no progress.
-      let mayBeRestoring =
-        member.fields["state"] == "snapshot" && member.fields["responsive"] == "yes"
-      if current != position || mayBeRestoring { (position, lastProgress) = (current, .now) }
+      let file = member.fields["file"]?.split(separator: "/").compactMap { Int($0) } ?? []
+      var mayBeRestoring = false
+      if member.fields["state"] == "snapshot", let received = file.first {
+        // A snapshot that does not fit starts again forever.
+        if received < exchange(&receivedBytes, with: received) { restartCount += 1 }
+        // The restore of a snapshot can take any time, and reports no progress.
+        mayBeRestoring = received == file.last && member.fields["responsive"] == "yes"
+      } else {
+        (receivedBytes, restartCount) = (0, 0)
+      }
+      if current != position && restartCount < Self.restartsMax || mayBeRestoring {
+        (position, lastProgress) = (current, .now)
+      }
       guard lastProgress.duration(to: .now) < Self.stallTimeout else {
         throw CommandFailure(
           .ioError,
-          "node \(id) has made no progress for 60 seconds; check that it is running, and read "
-            + "its log. It will become a voter once it has applied the entries.")
+          "node \(id) has made no progress for 60 seconds; check that it is running and has disk "
+            + "space, and read its log. It will become a voter once it has applied the entries.")
       }
       progress.show("\(member.fields["lag"] ?? "all") entries remaining")
       Pause.milliseconds(100)
