@@ -204,8 +204,10 @@ package struct Node: ~Copyable {
     case .capacityMeasured(let bytes): didMeasure(capacity: bytes)
     case .applied(let index, let firstRetained, let lastDataIndex, let liveData):
       let growth = (liveData?.snapshotBytes ?? 0) - (retention.liveData?.snapshotBytes ?? 0)
-      // The first report after a start or an installation replaces a guess.
-      let isFirst = !retention.isReported
+      // The first report after a start or an installation replaces a guess. So does the first one
+      // after the replay, because unapplied entries do not count as live data.
+      let isFirst =
+        !retention.isReported || applied < recoveredLastIndex && index >= recoveredLastIndex
       retention.didApply(through: index, firstRetained: firstRetained, liveData: liveData)
       space.bytesUntilCheck = isFirst ? 0 : space.bytesUntilCheck - 2 * abs(growth)
       state.applied = max(applied, index)

@@ -18,6 +18,8 @@ struct SpaceState {
   fileprivate var neededLogBytes = 0
   /// The last report that the core has received.
   fileprivate var report = SpaceReport()
+  /// Whether the last report that was not provisional found the node full.
+  fileprivate var wasFull = false
   /// The requested size of the headroom file, which is 0 while it is released.
   var headroomBytes = 0
   /// The snapshot that a leader has last tried to send, until the node has applied its entries. The
@@ -294,10 +296,12 @@ extension Node {
     if cannotWrite {
       (report.isFull, report.promisedBytes, report.unusedBytes) = (true, 0, -SpaceBudget.unlimited)
     }
-    let previous = exchange(&space.report, with: report)
-    guard report != previous else { return }
-    if previous.isFull, !report.isFull { state.report(.diskSpaceAvailable) }
-    if report.isFull, !previous.isFull, !cannotWrite {
+    guard exchange(&space.report, with: report) != report else { return }
+    // A provisional report counts all retained entries as live data, which is no reason for an alarm.
+    let wasFull = space.wasFull
+    if !report.isProvisional || cannotWrite { space.wasFull = report.isFull }
+    if wasFull, !space.wasFull { state.report(.diskSpaceAvailable) }
+    if space.wasFull, !wasFull, !cannotWrite {
       let (code, limit, remedy): (LogError.Code, _, _) =
         budget.isQuotaLower
         ? (.quotaExceeded, "quota", "raise the quota") : (.diskFull, "disk", "add space")
