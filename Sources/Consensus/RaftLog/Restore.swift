@@ -169,7 +169,9 @@ public struct Restore: Sendable {
     let hasEarlierBase = (1..<max(index, 1)).contains(base.last.index)
     try log.requireSpace(
       snapshotBytes: base.size,
-      alternative: hasEarlierBase ? ", or restore the snapshot at index \(base.last.index)" : "")
+      alternative: hasEarlierBase
+        ? ", or give up the entries after the snapshot at index \(base.last.index) and restore that"
+        : "")
     return log.group
   }
 }
