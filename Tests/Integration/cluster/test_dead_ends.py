@@ -441,6 +441,46 @@ def test_follower_without_room_for_its_retained_records_is_not_ready(network):
     assert follower.call("XRANGE", "s", last, "+") == [[last, ["v", "last"]]]
 
 
+def add_large_strings(leader):
+    call_each(leader, [("SET", i, os.urandom(100_000)) for i in range(120)])
+    delete_nothing(leader, 50 * MIB)
+    leader.call("RAFT", "SNAPSHOT")
+
+
+def test_follower_without_room_for_a_snapshot_says_so_and_fails_a_comparison(network):
+    network.create(3, volume_bytes=48 * MIB)
+    leader = network.start().leader()
+    follower = next(node for node in network if node is not leader)
+    follower.stop()
+    other = follower.volume / "ballast"
+    other.write_bytes(bytes(38 * MIB))
+    add_large_strings(leader)
+    follower.start()
+    network.wait_until(lambda: "no room" in follower.status().get("detail", ""), "a reason")
+    result = raftlog("scrub", "--at", leader.client_address, status=None)
+    assert result.status != Exit.OK and "no room" in result.stdout + result.stderr
+    other.unlink()
+    network.wait_until_ready()
+    raftlog("scrub", "--at", leader.client_address)
+
+
+@pytest.mark.extended
+def test_adding_a_node_without_room_for_the_snapshot_ends(network):
+    network.create(2, volume_bytes=48 * MIB)
+    leader, new = network.nodes
+    leader.start(peers=[leader])
+    network.wait_until(lambda: leader.try_call("SET", "key", "value"), "a leader")
+    add_large_strings(leader)
+    other = new.volume / "ballast"
+    other.write_bytes(bytes(38 * MIB))
+    new.start("--join", leader.peer_address, peers=[new])
+    add = "members", "add", new.member, "--at", leader.client_address
+    assert "disk space" in raftlog(*add, status=Exit.IO_ERROR).stderr
+    assert "no room" in new.status()["detail"]
+    other.unlink()
+    raftlog(*add)
+
+
 def test_log_shrinks_to_a_lowered_quota(cluster):
     node = cluster.start("--log-max", 40 * MIB, size=1)[1]
     count = fill(node, lambda: [("XADD", key, "*", "v", os.urandom(50_000)) for key in "abcde"])
@@ -875,3 +915,45 @@ def test_restarted_follower_knows_its_live_data_without_a_new_entry(cluster):
     cluster.wait_until_ready()
     # The estimate is about 13 MiB, depending on the padding, and 17 MiB with the garbage.
     cluster.wait_until(lambda: live_bytes(node) < 14 * MIB, "an estimate without the garbage")
+
+
+def test_restart_does_not_report_garbage_as_a_full_disk(cluster):
+    node = cluster.start("--log-max", 32 * MIB, size=1)[1]
+    fill(node, lambda: [("XADD", key, "*", "f", os.urandom(50_000)) for key in "aaab"])
+    node.call("DEL", "b")
+    wait_for_space(node)
+    for _ in range(5):
+        delete_nothing(node, MIB)
+        node.call("RAFT", "SNAPSHOT")
+        node.stop()
+        count = node.stderr.count("disk full")
+        node.start()
+        cluster.wait_until_ready()
+        assert node.stderr.count("disk full") == count
+
+
+def test_repairs_on_a_full_disk_do_not_quarantine_its_margin(network):
+    network.create(3, volume_bytes=32 * MIB)
+    node = network.start().leader()
+    count = fill(node, lambda: [("XADD", "s", "*", "f", os.urandom(30_000))])
+    network.converge()
+    segments = [file for file in node.log.segments()[:-1] if file.stat().st_size > MIB // 2]
+    assert len(segments) > 8
+    for segment in segments:
+        overwrite(segment, 200_000, os.urandom(64))
+    raftlog("scrub", "--at", node.client_address)
+    assert not list(node.log.path.glob("quarantine/*"))
+    assert node.call("XLEN", "s") == count
+
+
+def test_replayed_log_counts_as_live_data_once_the_node_is_ready(cluster):
+    node = cluster.start("--log-max", 32 * MIB, size=1)[1]
+    fill(node, lambda: [("XADD", "s", "*", "f", os.urandom(30_000))])
+    live = live_bytes(node)
+    node.stop()
+    shutil.move(node.log.path, "old")
+    raftlog("backup", "--data", "old", "--to", "archive")
+    raftlog("restore", "--from", "archive", "--data", node.log, "--address", node.peer_address)
+    node.start()
+    cluster.wait_until_ready()
+    assert live_bytes(node) > live - 3 * MIB
