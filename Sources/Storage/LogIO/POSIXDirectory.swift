@@ -126,9 +126,11 @@ public final class POSIXDirectory: StorageDirectory {
 
   /// Renames a file, atomically replacing any existing file named `to`.
   public func rename(_ from: String, to: String) throws(StorageError) {
+    let replaced = DeletedFile(to, in: self)
     _ = try retrying(.rename, "\(path)/\(from)") {
       unsafe renameat(descriptor, from, descriptor, to)
     }
+    replaced?.keepWhileRead()
   }
 
   /// Deletes a file. A reader can finish a deleted segment or snapshot, unless the disk fills up.
