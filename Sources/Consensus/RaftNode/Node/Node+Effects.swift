@@ -294,7 +294,8 @@ extension Node {
           ? engine.bytes(after: last) - engine.bytes(after: applied) : nil,
         lastSnapshotBytes: newest?.bytes ?? 0, retainsEntries: retention.firstIndex != nil,
         reclaimsSpace: reclaimsSpace,
-        isUrgent: budget.needsSnapshot || owesSnapshot || sender.needsFreshSnapshot, at: now)
+        isUrgent: budget.needsSnapshot || owesSnapshot || sender.needsFreshSnapshot
+          || isReplayBroken, at: now)
     else { return }
     state.effects.append(.captureSnapshot)
   }

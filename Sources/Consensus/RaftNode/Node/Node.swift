@@ -305,6 +305,7 @@ package struct Node: ~Copyable {
     if core.roleKind != .halted {
       if let event = repairer.advanceFiles(&state) { step(event) }
       if let request = repairer.advance(&state) { perform(request) }
+      if isReplayBroken { takeSnapshotIfDue() }
     }
     var job = isWriterHeld ? nil : state.engine.nextJob(.writer, now: now)
     // Asking for a writer job can itself complete or fail a request, so poll the engine again after

@@ -87,6 +87,14 @@ struct Repairer: ~Copyable {
     segments.suspects.lazy.compactMap { $0.missing?.last?.upperBound }.max() ?? 0
   }
 
+  /// Returns whether an attempt to repair a corrupt entry in `first...last` has failed.
+  func hasUnrepairedEntries(from first: LogIndex, through last: LogIndex) -> Bool {
+    first <= last
+      && segments.suspects.contains {
+        $0.wasAttempted && $0.missing?.contains { $0.overlaps(first...last) } == true
+      }
+  }
+
   /// Whether all peers are new, and wait for a corrupt entry.
   var blocksAllPeers: Bool { isCorrupt(absentIndex) }
 

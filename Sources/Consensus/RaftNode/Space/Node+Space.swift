@@ -100,6 +100,12 @@ extension Node {
           == true
   }
 
+  /// Whether the next start would have to replay a corrupt entry, whose effect now exists only in
+  /// memory. A snapshot saves it, and all later entries with it.
+  var isReplayBroken: Bool {
+    repairer.hasUnrepairedEntries(from: (snapshotIndex ?? 0) + 1, through: applied)
+  }
+
   var isDeletingFiles: Bool { engine.isFreeingSpace || state.snapshotLane.isRemovingFiles }
 
   /// Whether space may return without another entry.
