@@ -1,6 +1,7 @@
 """A full node accepts writes again, whatever its data is and however it became full."""
 
 import contextlib
+import fcntl
 import itertools
 import os
 import random
@@ -703,6 +704,41 @@ def test_restart_admits_a_deletion_after_a_corrupt_record_has_stopped_the_cleane
     wait_for_space(node)
 
 
+@pytest.mark.parametrize("size", [1, 3])
+def test_nodes_restart_past_a_corrupt_record_that_no_snapshot_covered(cluster, size):
+    def has_snapshot(node):
+        return any(int(file.name.split("-")[1]) > 1 for file in node.log.path.glob("snapshot-*"))
+
+    cluster.start(size=size)
+    records = [("XADD", "queue", i, "v", os.urandom(100_000).hex()) for i in range(1, 51)]
+    call_each(cluster.leader(), records)
+    cluster.converge()
+    # A restart empties the cache from which a node would repair the entry.
+    for node in cluster:
+        node.stop()
+        node.start()
+        cluster.wait_until_ready()
+        node.call("RAFT", "SCRUB")  # Waits for the scrub that follows a start.
+    assert not any(map(has_snapshot, cluster))
+    for node in cluster:
+        node.process.send_signal(signal.SIGSTOP)
+    for node in cluster:
+        segment = node.log.segments()[0]
+        overwrite(segment, segment.read_bytes().index(records[0][-1][:8].encode()), bytes(100))
+    for node in cluster:
+        node.process.send_signal(signal.SIGCONT)
+    for node in cluster:
+        node.try_call("RAFT", "SCRUB")
+        cluster.wait_until(lambda: has_snapshot(node), "a snapshot")
+    for node in cluster:
+        node.kill()
+    for node in cluster:
+        node.start()
+    cluster.wait_until_ready()
+    assert cluster.leader().call("XDEL", "queue", 1) == 1
+    assert len(cluster.leader().call("XRANGE", "queue", "-", "+")) == 49
+
+
 def test_deleting_a_corrupt_record_frees_a_log_that_useless_deletions_have_filled(network):
     network.create(1, volume_bytes=32 * MIB)
     node = network.start(size=1)[1]
@@ -814,6 +850,23 @@ def test_stopped_backup_does_not_keep_the_space_of_deleted_files(network):
         time.sleep(0.1)
     assert backup.returncode == 0
     raftlog("restore", "--from", "archive", "--data", "restored")
+
+
+def test_reader_does_not_keep_the_space_of_a_rewritten_snapshot(network):
+    network.create(1, volume_bytes=48 * MIB)
+    node = network.start(size=1)[1]
+    keys = itertools.count()
+    count = fill(node, lambda: [("SET", next(keys), os.urandom(100_000))])
+    node.call("RAFT", "SNAPSHOT")
+    snapshot = max(node.log.path.glob("snapshot-*"))
+    with snapshot.open("rb") as reader:
+        fcntl.flock(reader, fcntl.LOCK_SH)
+        overwrite(snapshot, 100_000, bytes(100))
+        node.call("RAFT", "SCRUB")
+        assert os.fstat(reader.fileno()).st_nlink == 0
+        node.call("DEL", *range(count // 3))
+        node.call("RAFT", "SNAPSHOT")
+        wait_for_space(node)
 
 
 def test_large_delivery_is_not_starved_by_deletions(network):
