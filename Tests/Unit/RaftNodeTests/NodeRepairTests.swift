@@ -99,6 +99,17 @@ import Testing
     #expect(plan.losses.allSatisfy { $0.first > 20 })
   }
 
+  /// The earlier scrub may already have passed the damage that the request is meant to find.
+  @Test func scrubRequestRereadsSegmentThatIsBeingScrubbed() throws {
+    var readCount = 0
+    fixture.beforeScrub = { [unowned fixture] in
+      readCount += 1
+      if readCount == 1 { fixture.step(.scrub) }
+    }
+    fixture.step(.scrub)
+    #expect(try readCount == segments.count + 1)
+  }
+
   /// The offsets are in the payload, the batch header and the frame header.
   @Test(arguments: [4096 + 138, 4096 + 70, 4096 + 10])
   func corruptEntriesAreFetchedFromPeer(_ offset: Int) throws {

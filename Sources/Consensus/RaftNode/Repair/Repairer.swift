@@ -119,7 +119,7 @@ struct Repairer: ~Copyable {
 
   /// Queues a scrub of every file that the next start depends on.
   mutating func scrubAll(_ node: borrowing NodeState) {
-    segments.resetBackoff()
+    segments.restartAll()
     for segment in node.engine.manifest.segments { segments.enqueue(segment) }
     files.enqueueAll()
   }
@@ -269,7 +269,8 @@ struct Repairer: ~Copyable {
       // The active segment cannot be rebuilt. Roll over to a new one, then scrub this one again.
       node.engine.markActiveSegmentCorrupt()
       segments.advance(to: .waiting(until: nil))
-    case (.scrubbing, .success), (.rebuilding, .success(.intact)): removeSuspect(0, &node)
+    case (.scrubbing, .success), (.rebuilding, .success(.intact)):
+      if suspect.isReadOutdated { segments.requeueCurrent() } else { removeSuspect(0, &node) }
     case (.rebuilding, .success(.rebuilt(let segment))):
       if node.engine.writeReplacement(segment, for: uid) {
         segments.advance(to: .replacing)

@@ -63,8 +63,9 @@ struct SegmentScrubber: ~Copyable {
     }
   }
 
-  /// Resets the backoff of all idle segments, so that each is retried as soon as its turn comes.
-  mutating func resetBackoff() {
+  /// Makes each queued segment be read again as soon as its turn comes, without any backoff.
+  mutating func restartAll() {
+    if current != nil { suspects[0].isReadOutdated = true }
     for i in suspects.indices where suspects[i].isIdle {
       suspects[i].stage = .waiting(until: nil)
       suspects[i].timeout = SuspectSegment.timeoutMin
@@ -83,7 +84,7 @@ struct SegmentScrubber: ~Copyable {
   /// Makes the idle segment at position `i` the current segment.
   mutating func beginScrub(at i: Int) {
     suspects.insert(suspects.remove(at: i), at: 0)
-    suspects[0].stage = .scrubbing
+    (suspects[0].stage, suspects[0].isReadOutdated) = (.scrubbing, false)
   }
 
   /// Records that the segment at position `i` is not ready to be read.
@@ -106,6 +107,12 @@ struct SegmentScrubber: ~Copyable {
   }
 
   mutating func remove(_ i: Int) -> SuspectSegment { suspects.remove(at: i) }
+
+  /// Moves the current segment to the end of the queue.
+  mutating func requeueCurrent() {
+    suspects[0].stage = .waiting(until: nil)
+    suspects.append(suspects.removeFirst())
+  }
 
   /// Moves the current segment to the end of the queue, to be retried with exponential backoff.
   mutating func postponeCurrent(at now: Duration) {
@@ -173,6 +180,8 @@ struct SuspectSegment {
   var missing: [ClosedRange<LogIndex>]?
   /// Whether an attempt to scrub or repair the segment has failed or timed out.
   var wasAttempted = false
+  /// Whether a scrub has been requested since this one began, which may have missed newer damage.
+  var isReadOutdated = false
   /// The timeout for a peer's reply, which is also the delay before a retry.
   var timeout = Self.timeoutMin
 
