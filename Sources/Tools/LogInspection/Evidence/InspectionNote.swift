@@ -61,9 +61,7 @@ extension Inspection {
       switch segment.record.purpose {
       case .repaired:
         let entries = RangeFormat.entries(segment.record.firstIndex, segment.record.end?.index)
-        detail =
-          "\(entries), repaired from peers; the corrupt original stays in quarantine/ until you "
-          + "delete it"
+        detail = "\(entries), repaired from peers; any copy of the original is in quarantine/"
       case .transferred: detail = "transferred unmodified from another node"
       case .roll, .copyForward, .rebuilt, .repacked: return nil
       }
