@@ -114,7 +114,7 @@ extension Leader {
   /// Promotes at most one joining member that has caught up, regardless of which leader added it.
   mutating func promoteCaughtUpLearner(_ server: inout ServerState) -> StepDownReason? {
     let current = configuration.configuration
-    var ready: Member?
+    var ready: [Member] = []
     for member in current.members where member.suffrage == .joining {
       guard let i = peerIndex(of: member.id) else { continue }
       let last = server.log.last.index
@@ -122,21 +122,22 @@ extension Leader {
         peers[i].promotion
         ?? PromotionRounds(to: last, at: server.now, within: server.electionTimeout)
       let isReady = promotion.update(peers[i].applied, last: last, at: server.now)
-      peers[i].promotion = promotion
+      // If the promotion has to wait, the member must complete another round.
+      peers[i].promotion = isReady ? nil : promotion
       // While the log is idle, a member that has failed since its last report completes every
       // round.
       let isAlive = peers[i].state == .replicating && isResponsive(peers[i], server)
-      if isReady, isAlive, canStoreEntries(peers[i], server) { ready = ready ?? member }
+      if isReady, isAlive, canStoreEntries(peers[i], server) { ready.append(member) }
     }
-    guard let joined = ready, !current.isJoint, membershipChangeRejection(server) == nil else {
-      return nil
+    for joined in ready where !current.isJoint && membershipChangeRejection(server) == nil {
+      var changes = [MemberChange.voter(joined)]
+      if let replaced = joined.replaced { changes.append(.remove(replaced)) }
+      guard let next = try? current.after(.change(changes)) else {
+        fatalError("promoting a joining member must not fail")
+      }
+      if !wouldStopWrites(joined.id, in: next, server) { return propose(next, &server) }
     }
-    var changes = [MemberChange.voter(joined)]
-    if let replaced = joined.replaced { changes.append(.remove(replaced)) }
-    guard let next = try? current.after(.change(changes)) else {
-      fatalError("promoting a joining member must not fail")
-    }
-    return propose(next, &server)
+    return nil
   }
 
   /// Returns the best voter to take over leadership, which is the peer with the highest match index

@@ -70,6 +70,32 @@ extension Leader {
     !hasQuorum(server) { !$0.isExhausted } && hasQuorum(server) { _ in true }
   }
 
+  /// Returns whether the reachable voters that are not being sent a snapshot are too few to commit.
+  func isQuorumWaitingForSnapshot(_ server: borrowing ServerState) -> Bool {
+    quorum.voteResult { id in
+      guard let peer = progress(of: id) else { return true }
+      if case .sendingFile(let outgoing) = peer.state, outgoing.file.isSnapshot { return false }
+      return isResponsive(peer, server)
+    } != .won
+  }
+
+  /// Returns whether writes could stop because `next` depends on the space of its new `voter`.
+  ///
+  /// A node may find that it is full only after a snapshot, so it must have the space now. The
+  /// current voters count as full only by their reports, and not while they restart.
+  func wouldStopWrites(_ voter: NodeID, in next: Configuration, _ server: borrowing ServerState)
+    -> Bool
+  {
+    func hasRoom(_ report: SpaceReport) -> Bool {
+      report.admission(
+        of: .growth, bytes: 0, stateBytes: 0, pendingBytes: 0,
+        batchBytesMax: server.options.proposalBatchBytesMax, mayBorrow: false) == .accept
+    }
+    func report(of id: NodeID) -> SpaceReport { progress(of: id)?.space.report ?? server.space }
+    return !hasRoom(report(of: voter)) && quorum.voteResult { !report(of: $0).isFull } == .won
+      && !hasQuorum(of: next.quorum, server, hasRoom)
+  }
+
   /// Returns whether a new configuration can rely on `peer` to store entries. One that still needs a
   /// snapshot may have no room for it. One without room for its backlog and for deletions counts only
   /// if it is up to date and no quorum has such room.
@@ -86,10 +112,10 @@ extension Leader {
   }
 
   /// Returns whether the reachable voters whose reports satisfy `condition` form a quorum.
-  private func hasQuorum(_ server: borrowing ServerState, _ condition: (SpaceReport) -> Bool)
-    -> Bool
-  {
-    quorum.voteResult { id in
+  private func hasQuorum(
+    of other: Quorum? = nil, _ server: borrowing ServerState, _ condition: (SpaceReport) -> Bool
+  ) -> Bool {
+    (other ?? quorum).voteResult { id in
       id == server.id
         ? condition(server.space)
         : progress(of: id).map { isResponsive($0, server) && condition($0.space.report) }

@@ -87,8 +87,10 @@ final class MembershipSession {
     let progress = ProgressLine("node \(id) is catching up")
     var (position, lastProgress) = ([String?](), ContinuousClock.now)
     var (receivedBytes, restartCount) = (0, 0)
+    var (previousLast, hasCaughtUp) = (LogIndex.max, false)
     while true {
-      guard let member = try members().first(where: { $0.id == id }) else {
+      let leader = try findLeader().fields
+      guard let member = leader.members.first(where: { $0.id == id }) else {
         throw CommandFailure(.ioError, "node \(id) was removed before it became a voter")
       }
       if member.fields["suffrage"] == "voter" {
@@ -112,21 +114,24 @@ final class MembershipSession {
       let file = member.fields["file"]?.split(separator: "/").compactMap { Int($0) } ?? []
       var mayBeRestoring = false
       if member.fields["state"] == "snapshot", let received = file.first {
-        // A snapshot that does not fit starts again forever.
+        // A node without room for a snapshot, or for the entries after it, starts again forever.
         if received < exchange(&receivedBytes, with: received) { restartCount += 1 }
         // The restore of a snapshot can take any time, and reports no progress.
         mayBeRestoring = received == file.last && member.fields["responsive"] == "yes"
-      } else {
-        (receivedBytes, restartCount) = (0, 0)
+        hasCaughtUp = false
+      } else if member.fields["applied"].flatMap({ LogIndex($0) }) ?? 0 >= previousLast {
+        // Further entries bring a node that keeps up no closer to its promotion.
+        hasCaughtUp = true
       }
-      if current != position && restartCount < Self.restartsMax || mayBeRestoring {
+      previousLast = leader["last"].flatMap { LogIndex($0) } ?? .max
+      if current != position && restartCount < Self.restartsMax && !hasCaughtUp || mayBeRestoring {
         (position, lastProgress) = (current, .now)
       }
       guard lastProgress.duration(to: .now) < Self.stallTimeout else {
         throw CommandFailure(
           .ioError,
           "node \(id) has made no progress for 60 seconds; check that it is running and has disk "
-            + "space, and read its log. It will become a voter once it has applied the entries.")
+            + "space, and read its log. It will become a voter once it has the entries and room.")
       }
       progress.show("\(member.fields["lag"] ?? "all") entries remaining")
       Pause.milliseconds(100)

@@ -235,6 +235,24 @@ import Testing
     #expect(suffrages(cluster) == [1: .voter, 3: .voter, 4: .voter] && cluster.violation == nil)
   }
 
+  /// A node with little free space may turn out to be full once it has taken a snapshot.
+  @Test(arguments: [true, false])
+  func promotionWaitsWhileItWouldStopWrites(isFull: Bool) throws {
+    let cluster = try makeCluster(voters: 3, spares: 1)
+    var report = SpaceReport()
+    (report.stepBytes, report.freeBytes, report.isFull) = (1 << 20, 6 << 20, isFull)
+    for id: NodeID in [3, 4] { cluster.step(id, .space(report)) }
+    _ = cluster.changeMembers(1, .change([.joining(member(4))]))
+    cluster.advanceTime(.seconds(5))
+    // The remaining quorum is full, but only until this voter returns.
+    cluster.advanceTime(.seconds(5)) { $0.to != 2 && $0.from != 2 }
+    cluster.advanceTime(.seconds(5))
+    #expect(suffrages(cluster)[4] == .joining)
+    cluster.step(4, .space(SpaceReport()))
+    cluster.advanceTime(.seconds(2))
+    #expect(suffrages(cluster)[4] == .voter && cluster.violation == nil)
+  }
+
   /// The pending promotion is recorded in the log, so it survives a change of leader.
   @Test func newLeaderPromotesJoiningMember() throws {
     let cluster = try makeCluster(voters: 3, spares: 1)
