@@ -16,6 +16,8 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   /// Whether the clients may start new requests.
   private var hasLoad = true
   private var areDisksEnlarged = false
+  /// The nodes whose disks are four times as large as planned.
+  var largeDisks: [NodeID] = []
   /// If set, `randomNode` chooses among these nodes instead of all.
   var clientTargets: [NodeID]?
   /// The number of crashes that `advance` has yet to cause.
@@ -195,7 +197,8 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   }
 
   private func limitDisk(of node: NodeID) {
-    nodes[diskOf: node].capacity = plan.disks?.capacity(of: node, isEnlarged: areDisksEnlarged)
+    let capacity = plan.disks?.capacity(of: node, isEnlarged: areDisksEnlarged)
+    nodes[diskOf: node].capacity = capacity.map { largeDisks.contains(node) ? 4 * $0 : $0 }
   }
 
   func didStart(_ node: NodeID) {

@@ -196,6 +196,15 @@ final class FullStateWorkload: Workload, @unchecked Sendable {
       await cluster.require("writes do not resume after a deletion") {
         await write(on: id, of: cluster)
       }
+      guard !disks.isQuota, random.oneIn(2) else { return }
+      // The size of an application's next snapshot is unknown, so it is taken only if it is needed.
+      await cluster.outgrowOneDisk(beside: id, isNeeded: true) { _ in
+        for _ in 0..<disks.bytes / random.pick([18_000, 30_000]) {
+          _ = try? await cluster.nodes[id].perform(Bytes(random.text(bytes: 20_000)))
+        }
+        await cluster.takeSnapshots()
+        return await delete(on: id, of: cluster)
+      }
     }
   }
 }

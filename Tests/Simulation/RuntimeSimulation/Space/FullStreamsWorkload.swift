@@ -364,6 +364,22 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       if disks.isQuota, !disks.hasSmallerDisk, !disks.hasLargerDisk, random.oneIn(3) {
         await lowerQuota(of: members, cluster, &random)
       }
+      guard !disks.isQuota, random.oneIn(4) else { return }
+      await cluster.outgrowOneDisk(beside: node, isNeeded: random.oneIn(2)) { small in
+        kept = [:]
+        await send([["DEL", "kept"]], to: node)
+        for _ in 0..<disks.bytes / 9000 {
+          let command = ["XADD", "jobs", "*", "f", random.text(bytes: 10_000)]
+          await send([command], to: node, mayBeFull: true)
+        }
+        // Put the boundary of the snapshot near the end of the small disk's log.
+        let lag = await cluster.appliedIndex(of: node) - cluster.appliedIndex(of: small)
+        await send(
+          [["XTRIM", "jobs", "MAXLEN", "\(max(lag + random.next(below: 12) - 4, 0))"]], to: node)
+        await cluster.takeSnapshots()
+        guard case .integer? = await send([["DEL", "jobs"]], to: node)[0] else { return false }
+        return true
+      }
     }
   }
 
@@ -505,6 +521,42 @@ extension RuntimeCluster {
     for node in failing where random.oneIn(2) { await restartGracefully(node) }
     for node in failing { nodes[diskOf: node].faults.removeAll() }
     await tasks.sleep(for: .seconds(12))
+  }
+
+  fileprivate func appliedIndex(of node: NodeID) async -> Int {
+    Int((try? await nodes[node].status())?.applied ?? 0)
+  }
+
+  func takeSnapshots() async {
+    await tasks.sleep(for: .milliseconds(100))
+    for node in largeDisks { _ = try? await nodes[node].takeSnapshot() }
+  }
+
+  /// Enlarges all disks but one. `body` gets that member, outgrows its disk through `node`, and
+  /// returns whether it has deleted all data again. The member must then catch up without further
+  /// writes, and accept new ones. If it `isNeeded`, others fail until the quorum depends on it.
+  func outgrowOneDisk(beside node: NodeID, isNeeded: Bool, _ body: (NodeID) async -> Bool) async {
+    let status = try? await nodes[node].status()
+    guard let voters = status?.members.filter(\.suffrage.votes).map(\.id), voters.count >= 3,
+      let small = voters.first(where: {
+        $0 != node && nodes[diskOf: $0].capacity == plan.disks!.bytes
+      })
+    else { return }
+    largeDisks = nodes.nodes.filter { $0 != small }
+    limitDisks(areEnlarged: true)
+    taskAllowance += .seconds(30)
+    await tasks.sleep(for: .seconds(1))
+    guard await body(small) else { return }
+    await tasks.sleep(for: .seconds(1))
+    let failing = voters.filter { $0 != small }.prefix(isNeeded ? (voters.count - 1) / 2 : 0)
+    for node in failing { nodes.isolate(node) }
+    await require("node \(small) does not catch up after all data was deleted") {
+      (try? await workload.readState(of: nodes[small], oracle)) != nil
+    }
+    await require("writes do not resume on the smallest disk") {
+      await workload.write(on: small, of: self)
+    }
+    nodes.heal()
   }
 
   /// Runs `body` without faults on the members that have enough space, and lets the cluster converge.
