@@ -442,6 +442,22 @@ def test_follower_without_room_for_its_retained_records_is_not_ready(network):
     assert follower.call("XRANGE", "s", last, "+") == [[last, ["v", "last"]]]
 
 
+def test_full_follower_catches_up_after_a_deletion_that_no_snapshot_covers(network):
+    network.create(3, volume_bytes=64 * MIB)
+    leader = network.start().leader()
+    follower = next(node for node in network if node is not leader)
+    (follower.volume / "ballast").write_bytes(bytes(32 * MIB))
+    call_each(leader, [("XADD", "s", "*", "v", os.urandom(100_000)) for _ in range(400)])
+    network.wait_until(lambda: "disk is full" in follower.status().get("detail", ""), "a reason")
+    stored = call_each(follower, [("READONLY",), ("XLEN", "s")])[1]
+    # The boundary of the snapshots is then just before the end of the follower's log.
+    for _ in range(2):
+        leader.call("XTRIM", "s", "MAXLEN", 400 - stored + 1)
+        leader.call("RAFT", "SNAPSHOT")
+    leader.call("FLUSHALL")
+    network.wait_until(lambda: follower.try_call("XLEN", "s") == 0, "the follower catches up")
+
+
 def add_large_strings(leader):
     call_each(leader, [("SET", i, os.urandom(100_000)) for i in range(120)])
     delete_nothing(leader, 50 * MIB)
@@ -478,6 +494,27 @@ def test_adding_a_node_without_room_for_the_snapshot_ends(network):
     add = "members", "add", new.member, "--at", leader.client_address
     assert "disk space" in raftlog(*add, status=Exit.IO_ERROR).stderr
     assert "no room" in new.status()["detail"]
+    other.unlink()
+    raftlog(*add)
+
+
+@pytest.mark.extended
+def test_node_whose_promotion_would_stop_writes_stays_a_learner(network):
+    network.create(2, volume_bytes=48 * MIB)
+    leader, new = network.nodes
+    leader.start(peers=[leader])
+    network.wait_until(lambda: leader.try_call("SET", "key", "value"), "a leader")
+    call_each(leader, [("XADD", "s", "*", "v", os.urandom(100_000)) for _ in range(240)])
+    other = new.volume / "ballast"
+    other.write_bytes(bytes(16 * MIB))
+    new.start("--join", leader.peer_address, peers=[new])
+    add = "members", "add", new.member, "--at", leader.client_address
+    with ThreadPoolExecutor() as pool:
+        result = pool.submit(raftlog, *add, status=Exit.IO_ERROR)
+        while not result.done():
+            assert leader.call("SET", "key", "value") == "OK"
+            time.sleep(0.2)
+        assert "disk space" in result.result().stderr
     other.unlink()
     raftlog(*add)
 

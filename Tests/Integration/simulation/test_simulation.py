@@ -63,6 +63,8 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=141003025", "--small-disks")
     # A comparison includes a follower that has no room for the leader's snapshot.
     simulate("runtime", "--seed=141002700", "--small-disks")
+    # The quorum needs a follower that has no room for an outdated snapshot.
+    simulate("runtime", "--seed=160000177", "--small-disks")
 
 
 def test_backups(seeds):

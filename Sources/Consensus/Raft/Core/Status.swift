@@ -242,6 +242,14 @@ extension RaftCore {
     }
   }
 
+  /// Whether this node leads, and no entry can commit until a follower has installed a snapshot.
+  package var isQuorumWaitingForSnapshot: Bool {
+    switch role {
+    case .leader(let leader): leader.isQuorumWaitingForSnapshot(server)
+    default: false
+    }
+  }
+
   /// Whether this node rejects growth because its cleaner cannot reclaim the promised space.
   package var isFullUntilCleanerResumes: Bool {
     guard server.isCleanerBlocked else { return false }

@@ -277,7 +277,7 @@ extension Node {
 
   /// Requests a snapshot if the snapshot policy calls for one, unless a snapshot is already being
   /// taken or installed.
-  mutating func takeSnapshotIfDue() {
+  mutating func takeSnapshotIfDue(isAwaited: Bool = false) {
     let newest = snapshots.newest
     let last = newest?.position.index ?? 0
     let reclaimsSpace = hasRetainedEntries && reclaimableIndex != nil
@@ -295,7 +295,7 @@ extension Node {
         lastSnapshotBytes: newest?.bytes ?? 0, retainsEntries: retention.firstIndex != nil,
         reclaimsSpace: reclaimsSpace,
         isUrgent: budget.needsSnapshot || owesSnapshot || sender.needsFreshSnapshot
-          || isReplayBroken, at: now)
+          || isReplayBroken || isAwaited, at: now)
     else { return }
     state.effects.append(.captureSnapshot)
   }

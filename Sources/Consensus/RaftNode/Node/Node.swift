@@ -398,6 +398,21 @@ package struct Node: ~Copyable {
     default:
       step(.received(packet.envelope), with: .packet(packet))
       if case .chunkReply(let reply) = packet.envelope.message { repairer.receive(reply, state) }
+      if callsForNewSnapshot(packet.envelope.message) { takeSnapshotIfDue(isAwaited: true) }
+    }
+  }
+
+  /// Returns whether a follower's reply shows that only a later snapshot can let it catch up.
+  ///
+  /// Followers repeat these replies. A declined snapshot may just be too large, as the next may be,
+  /// so it is replaced only while nothing can commit, which limits that to one snapshot.
+  private func callsForNewSnapshot(_ message: Message) -> Bool {
+    switch message {
+    case .appendReply(let reply):
+      guard case .entryLost(let index) = reply.result else { return false }
+      return snapshots.newest?.boundary.index ?? 0 < index && index <= releasedIndex
+    case .chunkReply(let reply): return reply.received == nil && core.isQuorumWaitingForSnapshot
+    default: return false
     }
   }
 

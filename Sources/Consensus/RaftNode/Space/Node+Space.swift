@@ -18,7 +18,7 @@ struct SpaceState {
   fileprivate var neededLogBytes = 0
   /// The last report that the core has received.
   fileprivate var report = SpaceReport()
-  /// Whether the last report that was not provisional found the node full.
+  /// Whether the node has logged that it is full, and not yet that space is available.
   fileprivate var wasFull = false
   /// The requested size of the headroom file, which is 0 while it is released.
   var headroomBytes = 0
@@ -305,7 +305,9 @@ extension Node {
     guard exchange(&space.report, with: report) != report else { return }
     // A provisional report counts all retained entries as live data, which is no reason for an alarm.
     let wasFull = space.wasFull
-    if !report.isProvisional || cannotWrite { space.wasFull = report.isFull }
+    if !report.isProvisional || cannotWrite {
+      space.wasFull = report.isFull || wasFull && snapshotShortage != nil
+    }
     if wasFull, !space.wasFull { state.report(.diskSpaceAvailable) }
     if space.wasFull, !wasFull, !cannotWrite {
       let (code, limit, remedy): (LogError.Code, _, _) =

@@ -199,10 +199,13 @@ final class ReadinessMonitor: @unchecked Sendable {
       return Readiness(.awaitingRepair, "waiting for the repair of unreadable entries")
     }
     if let leader = status.leader, isUnconfirmed {
+      let advice =
+        member.node.spaceShortage
+        ?? "check the network in both directions, and the status of the other nodes"
       return Readiness(
         .noQuorum,
         "the leader, node \(leader), has not confirmed a read for "
-          + "\(seconds(clock - (confirmedAt ?? .zero))); check the network in both directions")
+          + "\(seconds(clock - (confirmedAt ?? .zero))); \(advice)")
     }
     guard confirmedAt != nil else { return Readiness(.starting, "waiting for a leader") }
     guard isCurrent else {
