@@ -45,6 +45,7 @@ def test_dry_run_reports_where_the_loss_starts_and_changes_nothing(survivor):
     last = walinspect("diff", "--json", survivor.log, survivor.log).records[-1]["lastIndex"]
     assert re.search(rf"^lost .* after {last}\b", plan, re.MULTILINE)
     assert "--into" in plan
+    recover_quorum(survivor, stdout="/dev/full", status=Exit.IO_ERROR)
     assert survivor.log.fingerprint() == before
 
 

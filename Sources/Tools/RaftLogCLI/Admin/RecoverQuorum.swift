@@ -109,7 +109,7 @@ struct RecoverQuorum: RaftlogCommand {
     if let clusterName { recovery.clusterName = clusterName }
     let member = try findMember(in: recovery)
     let (stale, doubts) = try recovery.staleEntries()
-    printSummary(recovery, member, stale: stale, doubts: doubts)
+    try printSummary(recovery, member, stale: stale, doubts: doubts)
     let losses = [recovery.retainedLoss, recovery.loss].compactMap(\.self)
     let acceptOptions =
       losses.map { " --accept-loss \($0.argumentValue)" }.joined()
@@ -118,7 +118,8 @@ struct RecoverQuorum: RaftlogCommand {
       var options = "--into DIRECTORY"
       if member == nil { options += " --id ID --address HOST:PORT" }
       options += acceptOptions
-      print("Dry run: nothing was changed. Add \(options) to create the new cluster.")
+      try StandardOutput.line(
+        "Dry run: nothing was changed. Add \(options) to create the new cluster.")
       return .clean
     }
     guard let id = id ?? member?.id, let peerAddress = address ?? member?.address else {
@@ -140,7 +141,7 @@ struct RecoverQuorum: RaftlogCommand {
     try? warnIfNextSnapshotMayNotFit(in: target)
     let name = recovery.clusterName?.option ?? ""
     let peers = peerAddress.isEmpty ? "" : " --peers \(id)=\(peerAddress)"
-    print(
+    try StandardOutput.line(
       """
       Created cluster \(group) in \(target).
       Start your application on that directory, with this node as its only member. For a server,
@@ -149,7 +150,7 @@ struct RecoverQuorum: RaftlogCommand {
       Replace HOST:PORT with the node's client address. For a hosted group, call importGroup instead.
       """)
     guard !peerAddress.isEmpty else { return .clean }
-    print(
+    try StandardOutput.line(
       """
       Start further nodes with empty directories and --join \(peerAddress)\(name),
       then add them with `raftlog members add`.
@@ -183,13 +184,13 @@ struct RecoverQuorum: RaftlogCommand {
 
   private func printSummary(
     _ recovery: QuorumRecovery, _ survivor: Member?, stale: [Loss], doubts: [Doubt]
-  ) {
+  ) throws {
     let name = survivor.map { "\($0.id)" } ?? "(unknown ID)"
     let others = recovery.members.members.filter { $0.id != survivor?.id }.map {
       "\($0.id) at \($0.address)"
     }
     let members = ["\(name) on \(data.path)"] + others
-    print(
+    try StandardOutput.line(
       """
       node                \(name) of cluster \(recovery.group)
       last entry          index \(recovery.last.index), term \(recovery.last.term)
@@ -197,24 +198,31 @@ struct RecoverQuorum: RaftlogCommand {
       kept                the log through \(recovery.last.index), including uncommitted entries
       lost                any entries that only other nodes have (e.g. after \(recovery.last.index))
       """)
-    for finding in recovery.survivor.findings { print("finding             \(finding)") }
-    for range in recovery.unreadable { print("unreadable          \(range)") }
-    for doubt in doubts { print("warning             \(doubt)") }
-    for range in stale { print("stale to accept     \(range), not known to be committed") }
+    for finding in recovery.survivor.findings {
+      try StandardOutput.line("finding             \(finding)")
+    }
+    for range in recovery.unreadable { try StandardOutput.line("unreadable          \(range)") }
+    for doubt in doubts { try StandardOutput.line("warning             \(doubt)") }
+    for range in stale {
+      try StandardOutput.line("stale to accept     \(range), not known to be committed")
+    }
     if let loss = recovery.retainedLoss {
-      print("loss to accept      retained \(loss), because the last of them is unreadable")
+      try StandardOutput.line(
+        "loss to accept      retained \(loss), because the last of them is unreadable")
     }
     if let loss = recovery.loss {
       let reason = recovery.openEndedLossReason ?? "entry \(loss.first) is unreadable"
-      print("loss to accept      \(loss), because \(reason)")
-      print(
+      try StandardOutput.line("loss to accept      \(loss), because \(reason)")
+      try StandardOutput.line(
         """
         discarded           all entries in that range, even readable ones; show them with:
                               walinspect dump \(data.path) --from \(loss.first) --payload
         """)
     }
-    print("do not restart      any of these nodes with its old data directory:")
-    for member in members { print(String(repeating: " ", count: 22) + "node \(member)") }
+    try StandardOutput.line("do not restart      any of these nodes with its old data directory:")
+    for member in members {
+      try StandardOutput.line(String(repeating: " ", count: 22) + "node \(member)")
+    }
   }
 
   private func writeLog(
