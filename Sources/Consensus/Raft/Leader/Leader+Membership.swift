@@ -114,7 +114,7 @@ extension Leader {
   /// Promotes at most one joining member that has caught up, regardless of which leader added it.
   mutating func promoteCaughtUpLearner(_ server: inout ServerState) -> StepDownReason? {
     let current = configuration.configuration
-    var ready: [Member] = []
+    var ready: Member?
     for member in current.members where member.suffrage == .joining {
       guard let i = peerIndex(of: member.id) else { continue }
       let last = server.log.last.index
@@ -127,17 +127,18 @@ extension Leader {
       // While the log is idle, a member that has failed since its last report completes every
       // round.
       let isAlive = peers[i].state == .replicating && isResponsive(peers[i], server)
-      if isReady, isAlive, canStoreEntries(peers[i], server) { ready.append(member) }
+      let hasSpace = canStoreEntries(peers[i], server) && !isFullerThanQuorum(peers[i], server)
+      if isReady, isAlive, hasSpace { ready = ready ?? member }
     }
-    for joined in ready where !current.isJoint && membershipChangeRejection(server) == nil {
-      var changes = [MemberChange.voter(joined)]
-      if let replaced = joined.replaced { changes.append(.remove(replaced)) }
-      guard let next = try? current.after(.change(changes)) else {
-        fatalError("promoting a joining member must not fail")
-      }
-      if !wouldStopWrites(joined.id, in: next, server) { return propose(next, &server) }
+    guard let joined = ready, !current.isJoint, membershipChangeRejection(server) == nil else {
+      return nil
     }
-    return nil
+    var changes = [MemberChange.voter(joined)]
+    if let replaced = joined.replaced { changes.append(.remove(replaced)) }
+    guard let next = try? current.after(.change(changes)) else {
+      fatalError("promoting a joining member must not fail")
+    }
+    return propose(next, &server)
   }
 
   /// Returns the best voter to take over leadership, which is the peer with the highest match index

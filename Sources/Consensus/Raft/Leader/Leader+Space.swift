@@ -79,21 +79,11 @@ extension Leader {
     } != .won
   }
 
-  /// Returns whether writes could stop because `next` depends on the space of its new `voter`.
-  ///
-  /// A node may find that it is full only after a snapshot, so it must have the space now. The
-  /// current voters count as full only by their reports, and not while they restart.
-  func wouldStopWrites(_ voter: NodeID, in next: Configuration, _ server: borrowing ServerState)
-    -> Bool
-  {
-    func hasRoom(_ report: SpaceReport) -> Bool {
-      report.admission(
-        of: .growth, bytes: 0, stateBytes: 0, pendingBytes: 0,
-        batchBytesMax: server.options.proposalBatchBytesMax, mayBorrow: false) == .accept
-    }
-    func report(of id: NodeID) -> SpaceReport { progress(of: id)?.space.report ?? server.space }
-    return !hasRoom(report(of: voter)) && quorum.voteResult { !report(of: $0).isFull } == .won
-      && !hasQuorum(of: next.quorum, server, hasRoom)
+  /// Returns whether `peer` is full although the cluster is not. The last reports decide that, so a
+  /// voter's restart makes no difference.
+  func isFullerThanQuorum(_ peer: Progress, _ server: borrowing ServerState) -> Bool {
+    peer.space.report.isFull
+      && quorum.voteResult { !(progress(of: $0)?.space.report ?? server.space).isFull } == .won
   }
 
   /// Returns whether a new configuration can rely on `peer` to store entries. One that still needs a
@@ -112,10 +102,10 @@ extension Leader {
   }
 
   /// Returns whether the reachable voters whose reports satisfy `condition` form a quorum.
-  private func hasQuorum(
-    of other: Quorum? = nil, _ server: borrowing ServerState, _ condition: (SpaceReport) -> Bool
-  ) -> Bool {
-    (other ?? quorum).voteResult { id in
+  private func hasQuorum(_ server: borrowing ServerState, _ condition: (SpaceReport) -> Bool)
+    -> Bool
+  {
+    quorum.voteResult { id in
       id == server.id
         ? condition(server.space)
         : progress(of: id).map { isResponsive($0, server) && condition($0.space.report) }

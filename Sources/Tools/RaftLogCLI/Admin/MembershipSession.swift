@@ -106,7 +106,7 @@ final class MembershipSession {
       if member.fields["suffrage"] == "learner" {
         let advice = "node \(id) is a learner; run `raftlog members promote \(id)` to promote it"
         guard allowsLearner else { throw CommandFailure(.badInput, advice) }
-        return print(advice)
+        return try StandardOutput.line(advice)
       }
       // A node whose state machine is stuck keeps storing entries, so `match` is no sign of
       // progress.
@@ -131,7 +131,8 @@ final class MembershipSession {
         throw CommandFailure(
           .ioError,
           "node \(id) has made no progress for 60 seconds; check that it is running and has disk "
-            + "space, and read its log. It will become a voter once it has the entries and room.")
+            + "space, and read its log. It will become a voter once it has the entries and room, "
+            + "unless you remove it or add it with --learner.")
       }
       progress.show("\(member.fields["lag"] ?? "all") entries remaining")
       Pause.milliseconds(100)

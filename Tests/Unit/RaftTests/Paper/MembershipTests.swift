@@ -235,12 +235,10 @@ import Testing
     #expect(suffrages(cluster) == [1: .voter, 3: .voter, 4: .voter] && cluster.violation == nil)
   }
 
-  /// A node with little free space may turn out to be full once it has taken a snapshot.
-  @Test(arguments: [true, false])
-  func promotionWaitsWhileItWouldStopWrites(isFull: Bool) throws {
+  @Test func fullMemberIsNotPromotedWhileClusterHasSpace() throws {
     let cluster = try makeCluster(voters: 3, spares: 1)
     var report = SpaceReport()
-    (report.stepBytes, report.freeBytes, report.isFull) = (1 << 20, 6 << 20, isFull)
+    (report.stepBytes, report.freeBytes, report.isFull) = (1 << 20, 6 << 20, true)
     for id: NodeID in [3, 4] { cluster.step(id, .space(report)) }
     _ = cluster.changeMembers(1, .change([.joining(member(4))]))
     cluster.advanceTime(.seconds(5))
