@@ -86,6 +86,8 @@ package struct SpaceBudget: Sendable {
     package var nextSnapshotBytes: Int?
     /// Whether entries have been applied since the newest snapshot.
     package var hasNewState = false
+    /// The most by which those entries can have changed the size of the state, if that is known.
+    package var stateChangeBytes: Int?
     /// Why the last attempt at a snapshot failed, if it did.
     package var snapshotFailure: SnapshotFailure?
     /// Whether a cleaner can move the live records of retained segments.
@@ -189,10 +191,12 @@ package struct SpaceBudget: Sendable {
     // It goes below the floor only to free one segment, because a restart needs room there too.
     let isAboveFloor = free > SpaceUse.deletion.reservedBytes(step: step)
     let isCleaning = needsCleaning && isAboveFloor
+    // Only a snapshot shows how much a full node's state has shrunk, and it may abort a transfer.
+    let mayHaveShrunk = uncompressed > step / 4 && usage.stateChangeBytes ?? .max >= step / 8
     needsSnapshot =
       isAutomatic && usage.hasNewState
       && (free < goal && snapshotGain >= step / 8 && !isCleaning
-        || isFull && (uncompressed > step / 4 && !isQuotaLower || !takesSnapshots))
+        || isFull && (mayHaveShrunk && !isQuotaLower || !takesSnapshots))
     var report = SpaceReport()
     // Amounts below an eighth of a step are not reclaimed.
     (report.freeBytes, report.promisedBytes, report.stepBytes) = (free, goal - step / 4, step)

@@ -458,6 +458,19 @@ def test_full_follower_catches_up_after_a_deletion_that_no_snapshot_covers(netwo
     network.wait_until(lambda: follower.try_call("XLEN", "s") == 0, "the follower catches up")
 
 
+def test_useless_deletions_do_not_make_a_full_node_rewrite_its_state(network):
+    """Each snapshot would also abort the transfer of the previous one to a new member."""
+    network.create(1, volume_bytes=64 * MIB)
+    node = network.start(size=1)[1]
+    fill(node, lambda: [("SET", os.urandom(8), os.urandom(100_000))])
+    snapshots = set()
+    for _ in range(60):
+        assert node.call("DEL", "missing") == 0
+        time.sleep(0.05)
+        snapshots.add(node.status()["snapshot"])
+    assert len(snapshots) <= 3
+
+
 def add_large_strings(leader):
     call_each(leader, [("SET", i, os.urandom(100_000)) for i in range(120)])
     delete_nothing(leader, 50 * MIB)
@@ -499,12 +512,16 @@ def test_adding_a_node_without_room_for_the_snapshot_ends(network):
 
 
 @pytest.mark.extended
-def test_node_whose_promotion_would_stop_writes_stays_a_learner(network):
+@pytest.mark.parametrize("has_strings", [False, True])
+def test_node_whose_promotion_would_stop_writes_stays_a_learner(network, has_strings):
     network.create(2, volume_bytes=48 * MIB)
     leader, new = network.nodes
     leader.start(peers=[leader])
     network.wait_until(lambda: leader.try_call("SET", "key", "value"), "a leader")
-    call_each(leader, [("XADD", "s", "*", "v", os.urandom(100_000)) for _ in range(240)])
+    # Strings make the new node full only once it has taken a snapshot.
+    strings = [("SET", i) for i in range(110)]
+    commands = strings if has_strings else [("XADD", "s", "*", "v")] * 240
+    call_each(leader, [(*command, os.urandom(100_000)) for command in commands])
     other = new.volume / "ballast"
     other.write_bytes(bytes(16 * MIB))
     new.start("--join", leader.peer_address, peers=[new])

@@ -12,8 +12,9 @@ struct Retention {
   private(set) var liveData: LiveData?
   /// Whether the state machine has reported since it was started or restored.
   private(set) var isReported = false
-  /// The values of `LiveData.addedBytes` for the newest snapshot, and for the one in progress.
-  private(set) var addedBytes = (published: 0, captured: 0)
+  /// The values of `liveData` for the newest snapshot, and for the one in progress.
+  private var published: LiveData?
+  private var captured: LiveData?
   /// The last applied index at which `firstIndex` was set.
   private var lastRetainingIndex: LogIndex = 0
 
@@ -22,11 +23,20 @@ struct Retention {
     (firstIndex, self.liveData, isReported) = (firstRetained, liveData, true)
   }
 
-  mutating func didCapture() { addedBytes.captured = liveData?.addedBytes ?? 0 }
-  mutating func didPublish() { addedBytes.published = addedBytes.captured }
+  mutating func didCapture() { captured = liveData }
+  mutating func didPublish() { published = captured }
+
+  /// The most that the entries after the newest snapshot can have added to the state.
+  var addedBytes: Int { max((liveData?.addedBytes ?? 0) - (published?.addedBytes ?? 0), 0) }
+
+  /// See `SpaceBudget.Usage.stateChangeBytes`.
+  var changedBytes: Int? {
+    guard let published, let liveData else { return nil }
+    return addedBytes + max(published.snapshotBytes - liveData.snapshotBytes, 0)
+  }
 
   mutating func didRestore(from snapshot: SnapshotInfo) {
-    (liveData, isReported, addedBytes) = (nil, false, (0, 0))
+    (liveData, isReported, published, captured) = (nil, false, nil, nil)
     guard snapshot.boundary != snapshot.position else { return }
     (firstIndex, lastRetainingIndex) = (snapshot.boundary.index + 1, snapshot.position.index)
   }

@@ -71,7 +71,9 @@ extension Node {
   package var cannotWrite: Bool { space.hasWriteFailed || engine.isManifestStalled }
   /// Describes the lack of space that keeps this node from catching up, if there is one.
   package var spaceShortage: String? {
-    snapshotShortage ?? (isOutOfSpace ? "its disk is full" : nil)
+    guard isOutOfSpace, snapshotShortage == nil else { return snapshotShortage }
+    let isOwn = diskFull != nil || engine.isManifestStalled
+    return isOwn ? "its disk is full" : "a member that the quorum needs has a full disk"
   }
   private var snapshotShortage: String? {
     let (index, bytes) = space.incomingSnapshot
@@ -156,8 +158,7 @@ extension Node {
     let next = engine.manifest.segments.last { $0.firstIndex <= applied }?.end?.index
     let unapplied = engine.entryBytes(after: next ?? .max)
     guard applied > index else { return newest + unapplied }
-    let growth = max(live.addedBytes - retention.addedBytes.published, 0)
-    return min(newest + growth, live.snapshotBytes) + Layout.page + unapplied
+    return min(newest + retention.addedBytes, live.snapshotBytes) + Layout.page + unapplied
   }
 
   /// How much larger than the newest snapshot the next one may be, if it compresses as well.
@@ -238,6 +239,7 @@ extension Node {
     // A snapshot during the replay at startup could miss the deletions at the end of the log.
     let hasReplayed = applied >= min(core.commitIndex, recoveredLastIndex)
     usage.hasNewState = applied > snapshotIndex ?? 0 && hasReplayed
+    usage.stateChangeBytes = retention.changedBytes
     (usage.snapshotFailure, usage.wasFull) = (schedule.failure, budget.report.isFull)
     usage.hasCleaner = retention.liveData != nil
     if let packed = retention.liveData?.packedAfter, let first = retention.firstIndex {
@@ -302,11 +304,13 @@ extension Node {
     if cannotWrite {
       (report.isFull, report.promisedBytes, report.unusedBytes) = (true, 0, -SpaceBudget.unlimited)
     }
-    guard exchange(&space.report, with: report) != report else { return }
+    let (isFull, wasFull) = (report.isFull, space.wasFull)
+    // Only a snapshot shows how large the state is, and a promotion has to wait for the result.
+    if budget.needsSnapshot, report.isLimited, !isActiveMember { report.isFull = true }
+    let hasChanged = exchange(&space.report, with: report) != report
     // A provisional report counts all retained entries as live data, which is no reason for an alarm.
-    let wasFull = space.wasFull
     if !report.isProvisional || cannotWrite {
-      space.wasFull = report.isFull || wasFull && snapshotShortage != nil
+      space.wasFull = isFull || wasFull && snapshotShortage != nil
     }
     if wasFull, !space.wasFull { state.report(.diskSpaceAvailable) }
     if space.wasFull, !wasFull, !cannotWrite {
@@ -319,7 +323,7 @@ extension Node {
         + (report.isBlocked ? "fix the failing snapshots" : "delete data") + " or \(remedy)"
       state.report(.diskFull(LogError(code, snapshotShortage ?? message)))
     }
-    step(.space(report))
+    if hasChanged { step(.space(report)) }
   }
 
   private mutating func limitEngine(_ usage: SpaceBudget.Usage) {
