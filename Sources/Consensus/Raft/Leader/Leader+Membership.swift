@@ -127,7 +127,9 @@ extension Leader {
       // While the log is idle, a member that has failed since its last report completes every
       // round.
       let isAlive = peers[i].state == .replicating && isResponsive(peers[i], server)
-      let hasSpace = canStoreEntries(peers[i], server) && !isFullerThanQuorum(peers[i], server)
+      let hasSpace =
+        canStoreEntries(peers[i], server)
+        && !isFullerThanQuorum(peers[i], replacing: member.replaced, server)
       if isReady, isAlive, hasSpace { ready = ready ?? member }
     }
     guard let joined = ready, !current.isJoint, membershipChangeRejection(server) == nil else {

@@ -79,11 +79,23 @@ extension Leader {
     } != .won
   }
 
-  /// Returns whether `peer` is full although the cluster is not. The last reports decide that, so a
-  /// voter's restart makes no difference.
-  func isFullerThanQuorum(_ peer: Progress, _ server: borrowing ServerState) -> Bool {
-    peer.space.report.isFull
-      && quorum.voteResult { !(progress(of: $0)?.space.report ?? server.space).isFull } == .won
+  /// Returns whether `peer` is full, and a quorum is not or has over a step more room for deletions.
+  ///
+  /// The last reports decide that, so that a voter's restart makes no difference. Only the report of
+  /// a silent voter that is being `replaced` is ignored.
+  func isFullerThanQuorum(
+    _ peer: Progress, replacing replaced: NodeID?, _ server: borrowing ServerState
+  ) -> Bool {
+    func room(_ report: SpaceReport) -> Double {
+      Double(report.promisedBytes) / Double(report.stepBytes)
+    }
+    guard peer.space.report.isFull else { return false }
+    return quorum.voteResult { id in
+      let voter = progress(of: id)
+      if id == replaced, let voter, !isResponsive(voter, server) { return false }
+      let report = voter?.space.report ?? server.space
+      return !report.isFull || room(report) > room(peer.space.report) + 1
+    } == .won
   }
 
   /// Returns whether a new configuration can rely on `peer` to store entries. One that still needs a

@@ -235,11 +235,30 @@ import Testing
     #expect(suffrages(cluster) == [1: .voter, 3: .voter, 4: .voter] && cluster.violation == nil)
   }
 
+  private func fullDisk(steps: Int) -> Event {
+    var report = SpaceReport()
+    (report.stepBytes, report.isFull) = (1 << 20, true)
+    (report.freeBytes, report.promisedBytes) = (steps << 20, steps << 20)
+    return .space(report)
+  }
+
+  /// Node 3 has failed before the cluster became full.
+  @Test(arguments: [(7, Suffrage.voter), (6, .voter), (5, .joining)])
+  func fullClusterPromotesOnlyMemberWithAsMuchRoom(steps: Int, expected: Suffrage) throws {
+    let cluster = try makeCluster(voters: 3, spares: 1)
+    cluster.crash(3)
+    cluster.step(2, fullDisk(steps: 7))
+    cluster.step(4, fullDisk(steps: steps))
+    var joining = member(4)
+    joining.replaced = 3
+    _ = cluster.changeMembers(1, .change([.joining(joining)]))
+    cluster.advanceTime(.seconds(5))
+    #expect(suffrages(cluster)[4] == expected && cluster.violation == nil)
+  }
+
   @Test func fullMemberIsNotPromotedWhileClusterHasSpace() throws {
     let cluster = try makeCluster(voters: 3, spares: 1)
-    var report = SpaceReport()
-    (report.stepBytes, report.freeBytes, report.isFull) = (1 << 20, 6 << 20, true)
-    for id: NodeID in [3, 4] { cluster.step(id, .space(report)) }
+    for id: NodeID in [3, 4] { cluster.step(id, fullDisk(steps: 6)) }
     _ = cluster.changeMembers(1, .change([.joining(member(4))]))
     cluster.advanceTime(.seconds(5))
     // The remaining quorum is full, but only until this voter returns.
