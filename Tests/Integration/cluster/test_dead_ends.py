@@ -471,6 +471,21 @@ def test_useless_deletions_do_not_make_a_full_node_rewrite_its_state(network):
     assert len(snapshots) <= 3
 
 
+def test_member_joins_a_full_node_while_clients_keep_deleting(network):
+    network.create(2, volume_bytes=128 * MIB)
+    leader, new = network.nodes
+    leader.start(peers=[leader])
+    network.wait_until(lambda: leader.try_call("SET", "key", "value"), "a leader")
+    fill(leader, lambda: [("SET", os.urandom(8), os.urandom(100_000))])
+    new.start("--join", leader.peer_address, peers=[new])
+    with ThreadPoolExecutor() as pool:
+        result = pool.submit(raftlog, "members", "add", new.member, "--at", leader.client_address)
+        while not result.done():
+            assert leader.call("DEL", os.urandom(20_000)) == 0
+            time.sleep(0.02)
+        result.result()
+
+
 def add_large_strings(leader):
     call_each(leader, [("SET", i, os.urandom(100_000)) for i in range(120)])
     delete_nothing(leader, 50 * MIB)

@@ -239,7 +239,9 @@ extension Node {
     // A snapshot during the replay at startup could miss the deletions at the end of the log.
     let hasReplayed = applied >= min(core.commitIndex, recoveredLastIndex)
     usage.hasNewState = applied > snapshotIndex ?? 0 && hasReplayed
-    usage.stateChangeBytes = retention.changedBytes
+    // A snapshot that only measures the state waits for a transfer, whose file it would displace.
+    usage.stateChangeBytes =
+      sender.isAdvancing(snapshots.newest?.uid, at: now) ? 0 : retention.changedBytes
     (usage.snapshotFailure, usage.wasFull) = (schedule.failure, budget.report.isFull)
     usage.hasCleaner = retention.liveData != nil
     if let packed = retention.liveData?.packedAfter, let first = retention.firstIndex {

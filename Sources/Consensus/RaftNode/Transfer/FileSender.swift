@@ -33,12 +33,21 @@ struct FileSender: ~Copyable {
   private var staleSnapshot: UID?
   /// The snapshot that replaced a stale one. Its transfers never wait.
   private var freshSnapshot: UID?
+  /// The most that any follower has received of the newest snapshot, and when that last grew.
+  private var furthest: (snapshot: UID, received: Int, time: Duration)?
   /// See `NodeOptions.segmentTransferBytesMin`.
   private let segmentBytesMin: Int
 
   init(segmentBytesMin: Int) { self.segmentBytesMin = segmentBytesMin }
 
   var needsFreshSnapshot: Bool { staleSnapshot != nil }
+
+  /// Returns whether a transfer of `snapshot` is getting further than any before it, so that a
+  /// follower that keeps starting again counts only once.
+  func isAdvancing(_ snapshot: UID?, at now: Duration) -> Bool {
+    guard isHolding, let furthest else { return false }
+    return furthest.snapshot == snapshot && now - furthest.time < .seconds(2)
+  }
 
   /// Returns the sealed segment that starts at `index + 1`, if it is large enough to send as a file
   /// and is not queued for a scrub or repair.
@@ -93,6 +102,10 @@ struct FileSender: ~Copyable {
       return
     }
     (compactionLimit, isHolding) = (.max, !needs.isEmpty)
+    for need in needs where need.snapshot?.uid == newest.uid {
+      guard furthest?.snapshot != newest.uid || furthest!.received < need.received else { continue }
+      furthest = (newest.uid, need.received, node.now)
+    }
     var (files, fileBytes) = ([SnapshotName](), 0)
     for info in needs.compactMap(\.snapshot) where !files.contains(info.name) {
       let bytes = fileBytes + (info.uid == newest.uid ? 0 : info.bytes)
