@@ -460,7 +460,8 @@ package struct ArchiveWriter {
     // The marks at one index can depend on each other, so they go together.
     let marks = positions { $0.isMark && $0.last.index < oldest }
     let firstKept = marks.suffix(Self.oldLinksMax).first.map { objects[$0].last.index } ?? 0
-    return positions { $0.isBase && $0.rank < base.rank }
+    // The snapshot of a copy outranks a later start, but may not reach its restore points.
+    return positions { $0.isBase && $0.rank < base.rank && $0.last.index <= base.last.index }
       + positions { $0.kind == .entries && $0.last.index <= unneeded }
       + marks.prefix { objects[$0].last.index < firstKept }
   }
