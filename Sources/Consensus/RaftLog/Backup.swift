@@ -141,14 +141,6 @@ package final class BackupJob {
       writer = nil
       return try attempt()
     }
-    if !source.isCluster, let base = writer.catalog.base(for: last),
-      base.kind == .snapshot, base.previous.index > source.boundary.index
-    {
-      throw ArchiveError(
-        .incomplete,
-        "the archived log was trimmed through \(base.previous.index), but \(directory.path) starts "
-          + "at \(source.firstIndex), so it was copied or rolled back; use a new location")
-    }
     // A log that has trimmed all entries has no time, but the archive may know an earlier one.
     let archived = writer.catalog.objects.last { $0.kind == .entries && $0.last.index <= last }
     let latest = time > .epoch ? time : archived?.times.lowerBound ?? time
@@ -165,18 +157,13 @@ package final class BackupJob {
       guard (try? prune()) != nil else { throw error }
       damage = try copy(source)
     }
-    var problems = source.problems + [damage, missingWrites(of: source)].compactMap(\.self)
+    var problems =
+      source.problems
+      + [damage ?? foreignBase(of: source), missingWrites(of: source)].compactMap(\.self)
     if writer.isSuperseded, source.isAlone || committed != nil {
       problems.append(
         "a restore would give the later entries of \(writer.catalog), so the log was copied or "
           + "rolled back; if this is the right one, write to it and back it up again")
-    }
-    if let base = writer.catalog.base(for: last, skipsTrimmedEntries: true),
-      base.kind == .start, base.previous.index >= first
-    {
-      problems.append(
-        "the archived log was trimmed through \(base.previous.index), so this one was copied or "
-          + "rolled back; if it is the right one, write to it and back it up again")
     }
     let end = time > .epoch ? "index \(last) (\(time))" : "index \(last)"
     guard problems.isEmpty else {
@@ -228,6 +215,24 @@ package final class BackupJob {
       ? "the node lacks the committed \(entries); wait until it has caught up, or back up the leader"
       : "\(entries) may have been acknowledged, but the node does not know that; back up a member "
         + "of a running quorum, or keep all entries with `raftlog recover-quorum`"
+  }
+
+  /// Returns why a restore would not give a standalone log's own snapshot and first entry.
+  ///
+  /// No entry records its snapshots and trims, so those of a copy do not form another history.
+  private func foreignBase(of source: BackupSource) -> String? {
+    guard !source.isCluster,
+      let base = writer.catalog.base(for: source.last.index, skipsTrimmedEntries: true)
+    else { return nil }
+    let hasOtherSnapshot = base.kind == .snapshot && base.checksum != source.snapshot?.footer.digest
+    guard hasOtherSnapshot || base.previous.index > source.boundary.index else { return nil }
+    let difference =
+      hasOtherSnapshot
+      ? "has a snapshot at index \(base.last.index) that this one lacks"
+      : "was trimmed through \(base.previous.index)"
+    let remedy = base.kind == .snapshot ? "save a snapshot through its last entry" : "write to it"
+    return "the archived log \(difference), so this one was copied, rolled back or damaged; if it "
+      + "is the right one, \(remedy) and back it up again, or use a new location"
   }
 
   // MARK: Copying
