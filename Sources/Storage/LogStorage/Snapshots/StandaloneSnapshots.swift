@@ -213,13 +213,15 @@ package final class StandaloneSnapshots: Sendable {
     }
   }
 
-  /// Returns the time of an entry, or that of the log if the entry cannot be read.
+  /// Returns the time of an entry, or a later one if the entry cannot be read. An earlier one would
+  /// make an archive expire the restore points before the snapshot too soon.
   private func time(of index: LogIndex) -> LogTime {
     let (request, latest) = driver.state.withLock {
       ($0.engine.readRequest(from: index), $0.engine.time)
     }
     let entries = try? request?.read(bytesMax: 1, in: directory).first?.batch.entries()
-    return entries?.first { $0.index == index }?.time ?? latest
+    return entries?.first { $0.index == index }?.time
+      ?? (latest > .epoch || index == 0 ? latest : LogTime(milliseconds: wallClockNow()))
   }
 
   /// Writes and syncs the temporary file, then verifies it on the device.
