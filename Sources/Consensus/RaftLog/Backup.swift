@@ -219,7 +219,7 @@ package final class BackupJob {
 
   /// Returns why a restore would not give a standalone log's own snapshot and first entry.
   ///
-  /// No entry records its snapshots and trims, so those of a copy do not form another history.
+  /// No entry records its snapshots and trims, so a copy can change them without forking.
   private func foreignBase(of source: BackupSource) -> String? {
     guard !source.isCluster,
       let base = writer.catalog.base(for: source.last.index, skipsTrimmedEntries: true)

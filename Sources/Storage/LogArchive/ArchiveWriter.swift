@@ -186,8 +186,10 @@ package struct ArchiveWriter {
       .filter { $0.kind == .snapshot && !$0.history.isCluster && $0.last == header.position }
       .max { $0.parent < $1.parent }
     let revision = newest.map { $0.parent &+ ($0.checksum == snapshot.footer.digest ? 0 : 1) }
+    // Its snapshot can hold a change that only the next entry records, and that a copy never made.
+    let history = label(at: catalog.history.isCluster ? header.position.index : lastIndex)
     return ArchiveObject(
-      history: label(at: header.position.index), kind: .snapshot, checksum: snapshot.footer.digest,
+      history: history, kind: .snapshot, checksum: snapshot.footer.digest,
       previous: boundary, last: header.position, times: header.time...header.time,
       size: snapshot.fileBytes, parent: revision ?? 0)
   }

@@ -1,4 +1,4 @@
-import Dispatch
+import Foundation
 import LogBuffers
 import LogFormat
 import RaftLog
@@ -58,6 +58,40 @@ import Testing
         #expect(restored == state)
       }
     }
+  }
+
+  @Test func snapshotOfACopyStaysInItsHistory() async throws {
+    let (archive, copy) = (try Archive(url: location), "\(scratch.path)/copy")
+    try await SegmentedLog.withLog(at: dataDirectory) {
+      try await $0.saveSnapshot("original", through: $0.append("a".utf8))
+    }
+    try FileManager.default.copyItem(atPath: dataDirectory, toPath: copy)
+    try await SegmentedLog.withLog(at: dataDirectory) { _ = try await $0.append("b".utf8) }
+    let history = try await archive.backUp(dataDirectory: dataDirectory).catalog.history
+    try await SegmentedLog.withLog(at: copy) {
+      try await $0.saveSnapshot("copy", through: 1)
+      try await $0.append("c".utf8)
+    }
+    let error = await #expect(throws: ArchiveError.self) {
+      try await archive.backUp(dataDirectory: copy)
+    }
+    try await Restore(from: archive, catalog: archive.catalog(history))
+      .run(dataDirectory: newDirectory)
+    let state = try await SegmentedLog.withLog(at: newDirectory) {
+      try await $0.loadSnapshot(as: String.self)
+    }
+    #expect(error?.code == .forked && state == "original")
+  }
+
+  @Test func snapshotOfALogThatHasLostItsTimeIsDated() async throws {
+    let time = try await SegmentedLog.withLog(at: dataDirectory) { log in
+      let time = try await log.read(log.append("a".utf8)).time
+      try await log.trim(before: 2)
+      try await log.start(at: 5)
+      return time
+    }
+    try await SegmentedLog.withLog(at: dataDirectory) { try await $0.saveSnapshot(1, through: 4) }
+    #expect(try await Archive(url: location).backUp(dataDirectory: dataDirectory).time >= time)
   }
 
   @Test func trimAfterTheBackupOfASnapshotIsRestored() async throws {
