@@ -132,6 +132,9 @@ public struct NodeConfiguration: Sendable {
     guard stallTimeout > .zero else {
       throw invalid("stallTimeout is \(stallTimeout); use a positive duration")
     }
+    if let cycle = options.scrubCycle, cycle < .milliseconds(1) {
+      throw invalid("scrubCycle is \(cycle); use at least 1 millisecond, or nil to disable scrubs")
+    }
     if let problem = archive?.problem { throw invalid(problem) }
     var result = ReplicatedLogOptions(
       id: id, path: directory, peers: [], logger: logger, metrics: metrics)

@@ -109,6 +109,14 @@ import Tracing
     #expect(try await node.withRunning { try await node.perform(1) } == 1)
   }
 
+  @Test(arguments: [Duration.zero, .seconds(-1)])
+  func scrubCycleWithoutAPauseIsRejected(_ cycle: Duration) async {
+    var configuration = configuration
+    configuration.options.scrubCycle = cycle
+    let error = await #expect(throws: NodeError.self) { try await Sum.node(configuration).run() }
+    #expect(error?.code == .invalidOptions)
+  }
+
   @Test(arguments: [Duration.milliseconds(50), .seconds(Int64.max)])
   func invalidElectionTimeoutIsRejected(_ timeout: Duration) async {
     var configuration = configuration
