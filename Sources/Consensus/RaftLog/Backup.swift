@@ -102,6 +102,10 @@ package final class BackupJob {
   package var pruned: ArchiveChange { writer?.deleted ?? ArchiveChange() }
 
   package func run() throws -> Backup {
+    if let retention, retention < .zero {
+      throw ArchiveError(
+        .invalidLocation, "the retention is \(retention); use a positive duration, or nil")
+    }
     for _ in 1..<Self.attemptsMax where try directory.isLocked() {
       do {
         return try attempt()
@@ -146,7 +150,7 @@ package final class BackupJob {
     let latest = time > .epoch ? time : archived?.times.lowerBound ?? time
     let first = source.isCluster ? LogIndex.max : source.firstIndex
     func prune() throws {
-      guard let age = retention.map({ max($0, .zero) }) else { return }
+      guard let age = retention else { return }
       try writer.prune(before: latest - age, horizon: latest + age, keeping: first)
     }
     var damage: String?

@@ -4,7 +4,7 @@ public import LogFormat
 public struct ArchiveError: Error, Sendable, CustomStringConvertible {
   /// The kind of failure.
   public enum Code: Hashable, Sendable {
-    /// The URL or the settings do not name a supported store, or its bucket does not exist.
+    /// The URL or a setting of the archive is invalid, or its bucket does not exist.
     case invalidLocation
     /// The store rejected the credentials, or they lack a permission.
     case accessDenied

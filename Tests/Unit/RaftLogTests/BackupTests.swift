@@ -94,6 +94,14 @@ import Testing
     #expect(try await Archive(url: location).backUp(dataDirectory: dataDirectory).time >= time)
   }
 
+  @Test func negativeRetentionIsRejected() async throws {
+    try await SegmentedLog.withLog(at: dataDirectory) { _ = try await $0.append("a".utf8) }
+    let error = await #expect(throws: ArchiveError.self) {
+      try await Archive(url: location).backUp(dataDirectory: dataDirectory, retention: .seconds(-1))
+    }
+    #expect(error?.code == .invalidLocation)
+  }
+
   @Test func trimAfterTheBackupOfASnapshotIsRestored() async throws {
     let archive = try Archive(url: location)
     try await SegmentedLog.withLog(at: dataDirectory) { log in
