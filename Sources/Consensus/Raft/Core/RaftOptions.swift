@@ -18,7 +18,7 @@ public struct RaftOptions: Hashable, Sendable {
   /// also the longest that a leader waits for a stalled write before it yields to a faster peer, and
   /// the longest that a follower waits for the reply to a forwarded proposal.
   public var electionTimeoutMax = Duration.seconds(30)
-  /// The interval between heartbeats. Must be at most half of `electionTimeout`. Defaults to 30 ms.
+  /// The interval between heartbeats, from 1 ms to half of `electionTimeout`. Defaults to 30 ms.
   public var heartbeatInterval = Duration.milliseconds(30)
   /// How long the leader waits to piggyback a new commit index on other AppendEntries messages.
   ///
@@ -37,7 +37,8 @@ public struct RaftOptions: Hashable, Sendable {
   /// When enabled, followers also deny votes for one election timeout after each message from the
   /// leader.
   public var checkQuorum = true
-  /// The maximum difference between the clock rates of any two members, in parts per thousand.
+  /// The maximum difference between the clock rates of any two members, from 0 to 1000 parts per
+  /// thousand.
   ///
   /// Setting a value enables lease reads, which the leader serves without contacting a quorum (Raft
   /// dissertation 6.4.1). Leases require `checkQuorum`. Defaults to `nil`, which confirms every
@@ -50,7 +51,7 @@ public struct RaftOptions: Hashable, Sendable {
   ///   before disabling `checkQuorum` on any of them.
   public var clockDriftMax: Int?
   /// The maximum size in bytes of the entries in one message. A batch that exceeds the limit is
-  /// sent in a message of its own. Defaults to 1 MiB.
+  /// sent in a message of its own. Defaults to 1 MiB, and can be up to 16 MiB.
   public var messageBytesMax = 1 << 20
   /// The maximum number of unacknowledged AppendEntries messages per follower, excluding
   /// heartbeats. Defaults to 256.
@@ -84,12 +85,12 @@ public struct RaftOptions: Hashable, Sendable {
   /// The size in bytes of the largest segment that this node accepts as a file. Larger segments are
   /// replicated with AppendEntries. Defaults to 4 GiB. A small disk or quota lowers it.
   public var segmentBytesMax = Layout.segmentBytesMax
-  /// The chunk size in bytes for snapshot and segment transfers.
+  /// The chunk size in bytes for snapshot and segment transfers, up to 16 MiB.
   ///
   /// Defaults to 508 KiB, so that a chunk and its headers fit in a buffer of 512 KiB. Buffer sizes
   /// are rounded up to a power of two.
   public var chunkBytes = 508 << 10
-  /// The maximum number of unacknowledged chunks per follower. Defaults to 16.
+  /// The maximum number of unacknowledged chunks per follower, up to 65,536. Defaults to 16.
   public var chunksMax = 16
 
   /// Creates options with the default values.
@@ -103,7 +104,9 @@ public struct RaftOptions: Hashable, Sendable {
       RaftOptionsError(.outOfRange, option: option, "\(option) must be \(range)")
     }
     if electionTimeout <= .zero { throw outOfRange("electionTimeout", "greater than 0") }
-    if heartbeatInterval <= .zero { throw outOfRange("heartbeatInterval", "greater than 0") }
+    if heartbeatInterval < .milliseconds(1) {
+      throw outOfRange("heartbeatInterval", "at least 1 ms")
+    }
     if heartbeatInterval * 2 > electionTimeout {
       throw RaftOptionsError(
         .conflict, option: "heartbeatInterval",
@@ -120,21 +123,26 @@ public struct RaftOptions: Hashable, Sendable {
     if electionTimeoutMax > .seconds(365 * 86_400) {
       throw outOfRange("electionTimeoutMax", "at most one year")
     }
-    if let clockDriftMax {
-      if clockDriftMax < 0 { throw outOfRange("clockDriftMax", "at least 0") }
-      guard checkQuorum else {
-        throw RaftOptionsError(
-          .conflict, option: "clockDriftMax",
-          "clockDriftMax enables lease reads, which require checkQuorum")
-      }
+    if clockDriftMax != nil, !checkQuorum {
+      throw RaftOptionsError(
+        .conflict, option: "clockDriftMax",
+        "clockDriftMax enables lease reads, which require checkQuorum")
     }
-    if tailBytesKept < 0 { throw outOfRange("tailBytesKept", "at least 0") }
-    let positive = [
-      ("messageBytesMax", messageBytesMax), ("inflightMessagesMax", inflightMessagesMax),
-      ("inflightBytesMax", inflightBytesMax), ("uncommittedBytesMax", uncommittedBytesMax),
-      ("tailBytesMax", tailBytesMax), ("waitingReadsMax", waitingReadsMax),
-      ("chunkBytes", chunkBytes), ("chunksMax", chunksMax),
+    // A message or a chunk must fit into one frame of the transport.
+    let (positive, message) = (1...Int.max, 1...16 << 20)
+    let limits = [
+      ("clockDriftMax", clockDriftMax ?? 0, 0...1000),
+      ("tailBytesKept", tailBytesKept, 0...Int.max),
+      ("messageBytesMax", messageBytesMax, message), ("chunkBytes", chunkBytes, message),
+      ("chunksMax", chunksMax, 1...65_536), ("inflightMessagesMax", inflightMessagesMax, positive),
+      ("inflightBytesMax", inflightBytesMax, positive), ("tailBytesMax", tailBytesMax, positive),
+      ("uncommittedBytesMax", uncommittedBytesMax, positive),
+      ("waitingReadsMax", waitingReadsMax, positive),
     ]
-    for (option, value) in positive where value < 1 { throw outOfRange(option, "at least 1") }
+    for (option, value, range) in limits where !range.contains(value) {
+      let bound =
+        value < range.lowerBound ? "at least \(range.lowerBound)" : "at most \(range.upperBound)"
+      throw outOfRange(option, "\(bound), but is \(value)")
+    }
   }
 }
