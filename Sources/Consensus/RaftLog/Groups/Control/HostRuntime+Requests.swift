@@ -171,8 +171,8 @@ extension HostRuntime {
         guard try !platform.canMove(path) else { return source }
         throw GroupError(
           .invalidRequest,
-          "\(path) cannot be moved; name a directory, not a link, that has a writable parent on the "
-            + "file system of \(configuration.directory)")
+          "\(path) cannot be moved; name a writable directory, not a link, that has a writable "
+            + "parent on the file system of \(configuration.directory)")
       } catch {
         throw GroupError(.invalidRequest, "\(error)")
       }

@@ -47,7 +47,7 @@ final class SystemPlatform: HostPlatform {
     return path.lastComponent?.kind == .regular
       && source[.type] as? FileAttributeType == .typeDirectory
       && source[.systemNumber] as? AnyHashable == host[.systemNumber] as? AnyHashable
-      && files.isWritableFile(atPath: path.appending("..").string)
+      && [path, path.appending("..")].allSatisfy { files.isWritableFile(atPath: $0.string) }
   }
 
   func move(_ path: String, to destination: String) throws {
