@@ -47,7 +47,8 @@ public struct Restore: Sendable {
   ///   - progress: Called on another thread with the completed fraction, from 0 through 1.
   /// - Returns: The new group ID.
   /// - Throws: `ArchiveError`, with `nearestIndex` if `index` cannot be restored. `LogError` or
-  ///   `StorageError` if the directory cannot be written. `NodeError` if `clusterName` is invalid.
+  ///   `StorageError` if the directory cannot be written. `NodeError` if `clusterName` is invalid,
+  ///   and `ReplicatedLogError` if `id` or `address` is.
   @discardableResult
   public func run(
     dataDirectory path: String, progress: @escaping @Sendable (Double) -> Void = { _ in }
@@ -62,6 +63,7 @@ public struct Restore: Sendable {
   /// Writes the data directory, blocking the calling thread.
   package func run(dataDirectory path: String, progress: @escaping (Double) -> Void) throws -> UID {
     _ = try findBase(in: catalog)
+    if catalog.history.isCluster { _ = try PeerAddress(id, at: address) }
     let target = try StagedDirectory(path: path)
     return try run(seed: .random(in: 0 ... .max), usesThreads: true, progress: progress) {
       try target.publish($0)
