@@ -26,8 +26,8 @@ extension Archive {
   ///
   /// - Parameters:
   ///   - path: The data directory.
-  ///   - retention: How far back from the last entry the archive must stay restorable. Older data is
-  ///     deleted. By default, nothing is.
+  ///   - retention: How far back the archive must stay restorable, from the last entry or from now,
+  ///     whichever is earlier. Older data is deleted. By default, nothing is.
   ///   - progress: Called on another thread with the completed fraction, from 0 through 1.
   /// - Throws: `ArchiveError` with the code `incomplete` or `forked`, after storing what it safely
   ///   can, or for a problem with the archive. `LogError` or `StorageError` if the directory is too
@@ -80,6 +80,7 @@ package final class BackupJob {
   /// The sides of a fork to give up first.
   package var abandoned: [ArchiveHistory] = []
   package var sleep: (Duration) -> Void = BlockingThread.sleep
+  package var clock = { LogTime(milliseconds: wallClockNow()) }
   private let directory: any StorageDirectory
   private let archive: Archive
   private let retention: Duration?
@@ -147,7 +148,8 @@ package final class BackupJob {
     }
     // A log that has trimmed all entries has no time, but the archive may know an earlier one.
     let archived = writer.catalog.objects.last { $0.kind == .entries && $0.last.index <= last }
-    let latest = time > .epoch ? time : archived?.times.lowerBound ?? time
+    // Either clock may be ahead, so both must agree that an object has expired.
+    let latest = min(time > .epoch ? time : archived?.times.lowerBound ?? time, clock())
     let first = source.isCluster ? LogIndex.max : source.firstIndex
     func prune() throws {
       guard let age = retention else { return }
@@ -246,7 +248,7 @@ package final class BackupJob {
     let base =
       source.snapshot.map { writer.base($0, boundary: source.boundary) }
       ?? writer.start(
-        after: source.boundary, at: max(source.time, LogTime(milliseconds: wallClockNow())))
+        after: source.boundary, at: max(source.time, clock()))
     let last = source.last.index
     if !source.isCluster { writer.trimmedIndex = source.boundary.index }
     try writer.putLinks()

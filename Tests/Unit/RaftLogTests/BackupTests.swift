@@ -1,6 +1,7 @@
 import Foundation
 import LogBuffers
 import LogFormat
+import LogIO
 import RaftLog
 import RaftLogTesting
 import SimulatedStorage
@@ -92,6 +93,20 @@ import Testing
     }
     try await SegmentedLog.withLog(at: dataDirectory) { try await $0.saveSnapshot(1, through: 4) }
     #expect(try await Archive(url: location).backUp(dataDirectory: dataDirectory).time >= time)
+  }
+
+  @Test(arguments: [(-3600, 0), (3600, 1)] as [(Int, LogIndex)])
+  func logWhoseTimeIsAheadIsNotPruned(clockOffset: Int, first: LogIndex) async throws {
+    let archive = Archive(store: store)
+    let time = try await SegmentedLog.withLog(at: dataDirectory) { log in
+      try await log.append("a".utf8)
+      try await archive.backUp(dataDirectory: dataDirectory)
+      try await log.saveSnapshot(1, through: 1)
+      return try log.read(1).time
+    }
+    let job = BackupJob(try POSIXDirectory(path: dataDirectory), to: archive, retention: .zero)
+    job.clock = { time + .seconds(clockOffset) }
+    #expect(try job.run().catalog.restorePoints == [first...1])
   }
 
   @Test func negativeRetentionIsRejected() async throws {
@@ -196,6 +211,11 @@ import Testing
     try await node.withRunning {
       _ = try await node.perform(7)
       try await node.backUp(to: archive)
+    }
+    var invalid = try await Restore(from: archive, catalog: archive.verify())
+    invalid.address = "host"
+    await #expect(throws: ReplicatedLogError.self) {
+      try await invalid.run(dataDirectory: newDirectory)
     }
     try await Restore(from: archive, catalog: archive.verify()).run(dataDirectory: newDirectory)
     let restored = Sum.node(.forTests(newDirectory))

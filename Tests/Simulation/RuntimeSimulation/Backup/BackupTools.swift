@@ -11,7 +11,7 @@ struct BackupTools {
     throws -> Backup
   {
     let job = BackupJob(disk, to: archive, retention: retention)
-    job.sleep = sleep
+    (job.sleep, job.clock) = (sleep, { .max })
     return try job.run()
   }
 
