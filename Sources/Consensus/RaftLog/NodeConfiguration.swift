@@ -135,6 +135,15 @@ public struct NodeConfiguration: Sendable {
     if let cycle = options.scrubCycle, cycle < .milliseconds(1) {
       throw invalid("scrubCycle is \(cycle); use at least 1 millisecond, or nil to disable scrubs")
     }
+    if let policy = options.snapshots {
+      guard (.milliseconds(1) ... .seconds(86_400)).contains(policy.retryInterval) else {
+        throw invalid("retryInterval is \(policy.retryInterval); use 1 millisecond to 1 day")
+      }
+      for (name, bytes) in [("logBytes", policy.logBytes ?? 0), ("bytesKept", policy.bytesKept)]
+      where bytes < 0 {
+        throw invalid("\(name) is \(bytes); use 0 or more bytes")
+      }
+    }
     if let problem = archive?.problem { throw invalid(problem) }
     var result = ReplicatedLogOptions(
       id: id, path: directory, peers: [], logger: logger, metrics: metrics)
