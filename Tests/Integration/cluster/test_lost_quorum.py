@@ -195,6 +195,19 @@ def test_recovery_without_initial_snapshot_needs_id_and_address(cluster):
     assert node.call("GET", "key") == "1"
 
 
+def test_node_whose_log_removes_it_can_be_recovered(cluster):
+    node = cluster.start().leader()
+    write(node, "key", 1)
+    cluster.retry_on_election(lambda: node.call("RAFT", "REMOVE", node.id))
+    for member in cluster:
+        member.kill()
+    assert re.search("^warning .*removed", recover_quorum(node).stdout, re.MULTILINE)
+    assert "--id" in recover_quorum(node, "--into", "new", status=Exit.USAGE).stderr
+    recover_quorum(node, "--into", "new", "--id", node.id, "--address", node.peer_address)
+    start_recovered(node)
+    assert node.call("GET", "key") == "1"
+
+
 def test_recovered_cluster_keeps_data_grows_and_rejects_old_member(cluster, survivor):
     def restart(node, log):
         node.kill()

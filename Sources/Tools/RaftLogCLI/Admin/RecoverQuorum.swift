@@ -107,7 +107,8 @@ struct RecoverQuorum: RaftlogCommand {
     defer { lock?.release() }
     var recovery = try QuorumRecovery(from: directory)
     if let clusterName { recovery.clusterName = clusterName }
-    let member = try findMember(in: recovery)
+    // A node whose log removes it can still be the only survivor with the acknowledged writes.
+    let member = recovery.members.members.first { $0.incarnation == recovery.incarnation }
     let (stale, doubts) = try recovery.staleEntries()
     try printSummary(recovery, member, stale: stale, doubts: doubts)
     let losses = [recovery.retainedLoss, recovery.loss].compactMap(\.self)
@@ -124,7 +125,7 @@ struct RecoverQuorum: RaftlogCommand {
     }
     guard let id = id ?? member?.id, let peerAddress = address ?? member?.address else {
       throw CommandFailure(
-        .usage, "\(data.path) no longer records the node's ID and address; add --id and --address"
+        .usage, "\(data.path) does not list the node as a member; add --id and --address"
       )
     }
     guard acceptLoss.map(\.loss).cover(losses), acceptStale || stale.isEmpty else {
@@ -168,20 +169,6 @@ struct RecoverQuorum: RaftlogCommand {
     }
   }
 
-  /// Returns the survivor's entry in the configuration, or `nil` if damage may have destroyed it.
-  private func findMember(in recovery: QuorumRecovery) throws -> Member? {
-    let members = recovery.members.members
-    let member = members.first { $0.incarnation == recovery.incarnation }
-    let mayBeOutdated = recovery.loss != nil || !recovery.survivor.unknownConfigurations.isEmpty
-    guard member != nil || members.isEmpty || mayBeOutdated else {
-      throw CommandFailure(
-        .refused,
-        "\(data.path) belongs to a node that is no longer a cluster member; "
-          + "use the directory of a current member")
-    }
-    return member
-  }
-
   private func printSummary(
     _ recovery: QuorumRecovery, _ survivor: Member?, stale: [Loss], doubts: [Doubt]
   ) throws {
@@ -203,6 +190,11 @@ struct RecoverQuorum: RaftlogCommand {
     }
     for range in recovery.unreadable { try StandardOutput.line("unreadable          \(range)") }
     for doubt in doubts { try StandardOutput.line("warning             \(doubt)") }
+    if survivor == nil, !others.isEmpty {
+      try StandardOutput.line(
+        "warning             the last readable configuration does not include this node; if it was "
+          + "removed or had not joined, the cluster may have continued without it")
+    }
     for range in stale {
       try StandardOutput.line("stale to accept     \(range), not known to be committed")
     }
