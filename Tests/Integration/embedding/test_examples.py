@@ -7,7 +7,7 @@ import time
 import pytest
 
 from harness.embedded import EmbeddedNode, add_node, leader_of, start_cluster
-from harness.process import REPOSITORY, run, wait_until
+from harness.process import REPOSITORY, TIMEOUT, run, wait_until
 from harness.toolchain import run_tool
 
 # Building the examples takes a minute. The default tier runs the programs of the README instead.
@@ -85,7 +85,9 @@ def test_feed_consumer_resumes_in_a_cluster_and_a_new_node_receives_all_entries(
     assert consumed(third.start(), 2) == ["a", "b"]
 
     fourth = add_node([first, second, third], 4, replacing=first)
-    first.stop()
+    # The example ends with an error once the node learns of its removal.
+    assert first.process.wait(TIMEOUT) != 0
+    assert "Error: this node was removed" in first.directory.with_name("node-1.stderr").read_text()
     fourth.send("c")
     assert consumed(fourth, 3) == ["a", "b", "c"]
 

@@ -322,7 +322,7 @@ class Cluster:
 
         return self.wait_until(common_index, "all nodes have applied the same index").pop()
 
-    def log_difference(self, through=1):
+    def log_difference(self, through=1, is_expected=lambda difference: False):
         """Compares the log of the first node with the log of every other node.
 
         Returns the result of the first `walinspect diff` that fails or ends before index `through`.
@@ -331,7 +331,10 @@ class Cluster:
         first, *others = self.nodes
         for other in others:
             diff = walinspect("diff", "--json", first.log, other.log, status=None)
-            if diff.status != Exit.OK or (diff.records[-1].get("lastIndex") or 0) < through:
+            expected = sum(is_expected(r) for r in diff.records if r["type"] == "difference")
+            summary = diff.records[-1] if diff.records else {}
+            matches = diff.status == Exit.OK or 0 < expected == summary.get("differences")
+            if not matches or (summary.get("lastIndex") or 0) < through:
                 return diff
         return None
 
@@ -349,7 +352,14 @@ class Cluster:
         applied = self.stop()
         for node in self.nodes:
             node.log.verify()
-        assert self.log_difference(through=applied) is None
+
+        def is_replaced_noop(difference):
+            """A node that is elected during the shutdown may exit before its no-op commits."""
+            a, b = (difference.get(side) or {} for side in "ab")
+            are_noops = a.get("kind") == b.get("kind") == "noop"
+            return are_noops and a["term"] != b["term"] and difference["index"] > applied
+
+        assert self.log_difference(applied, is_replaced_noop) is None
 
 
 class Workload:
