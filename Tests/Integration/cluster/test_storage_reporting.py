@@ -133,6 +133,13 @@ def test_scrub_restores_deleted_metadata_and_discards_corrupt_fallback(cluster):
         assert len(logged(node, "corrupt file repaired", f"file={name}")) == 1
 
 
+def test_requested_scrub_ends_although_a_pass_outlasts_the_cycle(cluster):
+    node = cluster.start("--scrub-every", "1ms", size=1)[1]
+    node.fill(writes=200, keys=200, value_bytes=50_000)
+    node.call("RAFT", "SNAPSHOT")
+    assert node.call("RAFT", "SCRUB")[1] == 0
+
+
 def test_scrub_redirects_writes_to_file_replaced_by_identical_copy(cluster):
     node = cluster.start(size=1)[1]
     node.call("RAFT", "SCRUB")

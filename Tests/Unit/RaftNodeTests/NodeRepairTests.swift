@@ -258,7 +258,7 @@ import Testing
     single.step(.scrub)
     #expect(
       single.halt == nil && single.corruptionReports.count == 1
-        && !single.node.isScrubbingOrRepairing)
+        && !single.node.isScrubRequested)
     single.step(.entryUnreadable(first, isRequired: true))
     single.advanceTime(.seconds(2))
     guard case .corrupt(let reason)? = single.halt else {
@@ -332,7 +332,7 @@ import Testing
       fixture.corruptionReports.count == 1 && fixture.snapshotRequestCount == captures + 1
         && fixture.repairedFiles.isEmpty)
     fixture.takeSnapshot(Bytes([1, 2, 3]), at: 20)
-    #expect(fixture.repairedFiles == [name] && !fixture.node.isScrubbingOrRepairing)
+    #expect(fixture.repairedFiles == [name] && !fixture.node.isScrubRequested)
     fixture.step(.scrub)
     #expect(fixture.corruptionReports.count == 1)
   }

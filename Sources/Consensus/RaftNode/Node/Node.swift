@@ -314,6 +314,7 @@ package struct Node: ~Copyable {
       if !isWriterHeld { job = job ?? state.engine.nextJob(.writer, now: now) }
     }
     if let job { state.effects.append(.execute(.writer, job)) }
+    repairer.finishRequestedScrub()
     updateWatermarkHints()
     if let job = state.engine.nextJob(.background, now: now) {
       state.effects.append(.execute(.background, job))

@@ -80,9 +80,8 @@ extension Node {
     return repairer.isSuspect(file: finding.file)
   }
 
-  /// Whether a scrub or repair is queued or in progress. Work that has already failed or timed out
-  /// once does not count, so that a client's scrub request does not wait for retries.
-  package var isScrubbingOrRepairing: Bool { repairer.isBusy }
+  /// Whether a requested scrub, with its repairs, is in progress. It does not wait for retries.
+  package var isScrubRequested: Bool { repairer.isScrubRequested }
   /// After a scrub, a file that it could not check.
   package var uncheckedFile: String? { repairer.uncheckedFile }
 

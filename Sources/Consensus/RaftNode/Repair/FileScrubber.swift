@@ -89,11 +89,11 @@ struct FileScrubber: ~Copyable {
   /// Starts the next scrub, and advances the repairs.
   ///
   /// - Returns: An event for the core if a corrupt snapshot has been replaced.
-  mutating func advance(_ node: inout NodeState) -> Event? {
+  mutating func advance(_ node: inout NodeState, skipsPeriodicScrub: Bool) -> Event? {
     if let time = nextTime, time <= node.now {
       enqueue(exchange(&postponed, with: []))
       if let cycle, nextCycleTime ?? time <= node.now {
-        if nextCycleTime != nil { enqueueAll() }
+        if nextCycleTime != nil, !skipsPeriodicScrub { enqueueAll() }
         nextCycleTime = node.now + cycle
       }
       nextTime = nextCycleTime

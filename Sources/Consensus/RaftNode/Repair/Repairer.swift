@@ -37,6 +37,10 @@ struct Repairer: ~Copyable {
   private var configuration = ConfigurationRepair()
   /// Whether `advance` has not run yet, so that the segments queued at startup are waiting for it.
   private var isStarting = true
+  /// See `Node.isScrubRequested`. Periodic scrubs are skipped meanwhile, so that the queues drain.
+  private(set) var isScrubRequested = false
+  /// A file that had no verdict when the last requested scrub ended.
+  private(set) var uncheckedFile: String?
 
   /// The last corrupt entry that was applied here, and that every peer reported as absent.
   private var absentIndex: LogIndex = 0
@@ -54,17 +58,6 @@ struct Repairer: ~Copyable {
   var deadline: Duration? {
     if isStarting, !segments.suspects.isEmpty { return .zero }
     return .earlier(files.deadline, segments.deadline)
-  }
-
-  /// See `Node.isScrubbingOrRepairing`.
-  var isBusy: Bool {
-    if files.isBusy { return true }
-    return segments.suspects.contains { !$0.wasAttempted }
-  }
-
-  /// A file that is waiting for a verdict.
-  var uncheckedFile: String? {
-    files.uncheckedFile ?? segments.suspects.first { $0.missing == nil }?.file
   }
 
   /// The newest snapshot, if it has failed a scrub.
@@ -119,6 +112,7 @@ struct Repairer: ~Copyable {
 
   /// Queues a scrub of every file that the next start depends on.
   mutating func scrubAll(_ node: borrowing NodeState) {
+    isScrubRequested = true
     segments.restartAll()
     for segment in node.engine.manifest.segments { segments.enqueue(segment) }
     files.enqueueAll()
@@ -171,15 +165,26 @@ struct Repairer: ~Copyable {
   }
 
   /// See `FileScrubber.advance`.
-  mutating func advanceFiles(_ node: inout NodeState) -> Event? { files.advance(&node) }
+  mutating func advanceFiles(_ node: inout NodeState) -> Event? {
+    files.advance(&node, skipsPeriodicScrub: isScrubRequested)
+  }
 
   /// Starts the segment scrubs that are due, and advances the repair of segments and of the
   /// configuration.
   mutating func advance(_ node: inout NodeState) -> Request? {
     isStarting = false
     configuration.advance(segments, &node)
-    segments.enqueueNextIfDue(from: node.engine, at: node.now)
+    segments.enqueueNextIfDue(from: node.engine, at: node.now, skips: isScrubRequested)
     return segments.suspects.isEmpty ? nil : advanceSegmentRepair(&node)
+  }
+
+  /// Ends a requested scrub once every file has a verdict, or has failed or timed out once.
+  mutating func finishRequestedScrub() {
+    guard isScrubRequested, !files.isBusy, segments.suspects.allSatisfy(\.wasAttempted) else {
+      return
+    }
+    isScrubRequested = false
+    uncheckedFile = files.uncheckedFile ?? segments.suspects.first { $0.missing == nil }?.file
   }
 
   // MARK: Segments

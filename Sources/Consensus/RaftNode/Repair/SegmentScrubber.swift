@@ -130,12 +130,12 @@ struct SegmentScrubber: ~Copyable {
     return suspects.reduce(nextScrubTime) { Duration.earlier($0, $1.deadline) }
   }
 
-  /// Queues the next segment in round-robin order if its periodic scrub is due.
-  mutating func enqueueNextIfDue(from engine: borrowing LogEngine, at now: Duration) {
+  /// Queues the next segment in round-robin order if its periodic scrub is due, or skips that turn.
+  mutating func enqueueNextIfDue(from engine: borrowing LogEngine, at now: Duration, skips: Bool) {
     guard let cycle, nextScrubTime.map({ $0 <= now }) ?? true else { return }
     let segments = engine.manifest.segments
     defer { nextScrubTime = now + cycle / segments.count }
-    guard nextScrubTime != nil else { return }
+    guard nextScrubTime != nil, !skips else { return }
     let next =
       if let lastScheduled {
         segments.first { ($0.firstIndex, $0.sequence) > lastScheduled } ?? segments[0]

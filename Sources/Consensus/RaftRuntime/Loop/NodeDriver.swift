@@ -359,7 +359,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     member.applyScheduler.applyPendingEntries(of: member)
     member.snapshots.update(member)
     if !member.damage.pendingFindings.isEmpty { resolveFindings(member) }
-    if member.scrubs.hasWaiters, !member.node.isScrubbingOrRepairing {
+    if member.scrubs.hasWaiters, !member.node.isScrubRequested {
       member.scrubs.finish(
         segmentCount: member.node.storage.segments.count, unrepaired: member.damage.unrepaired,
         unchecked: member.node.uncheckedFile)
