@@ -684,6 +684,16 @@ import Testing
     }
   }
 
+  @Test func hostThatNeverBecameAVoterCanBeReplaced() async throws {
+    try await withHosts { hosts in
+      #expect(
+        await code { try await hosts[1].addHost(4, at: hosts.address(of: 4)) } == .unavailable)
+      try hosts.join(5)
+      try await hosts[1].replaceHost(4, with: 5, at: hosts.address(of: 5))
+      try await hosts[5].create("b", members: [1, 5]).append([1])
+    }
+  }
+
   @Test func listIsCopiedFromHostsThatTheConfigurationOmits() async throws {
     try await withHosts(configure: { if $0.id == 1 { $0.hosts = $0.hosts.filter { $0.key < 4 } } })
     { hosts in

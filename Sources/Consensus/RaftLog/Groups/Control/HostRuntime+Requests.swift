@@ -4,9 +4,9 @@ import Synchronization
 // that no change depends on its caller.
 extension HostRuntime {
   /// Waits until `obstacle` returns nil. With `isLimited`, fails with its text after the request timeout.
-  func wait(isLimited: Bool = true, _ obstacle: () throws -> String?) async throws {
+  func wait(isLimited: Bool = true, _ obstacle: () async throws -> String?) async throws {
     let start = loop.now
-    while let reason = try obstacle() {
+    while let reason = try await obstacle() {
       let elapsed = loop.now - start
       guard !isLimited || elapsed < configuration.requestTimeout else {
         throw GroupError(.unavailable, reason)
@@ -212,6 +212,13 @@ extension HostRuntime {
     try await wait {
       let record = try record(of: .directory)
       guard !record.isSettled else { return nil }
+      // Another host that never became a voter must not block its own replacement.
+      if case .addHost(let host) = command, let status = try? await directoryNode().status(),
+        status.configuration.index <= status.commit,
+        status.configuration.configuration[host.id]?.suffrage == .voter
+      {
+        return nil
+      }
       return
         "the hosts are changing to \(record.hosts), of which \(record.hosts.filter(network.isUp)) "
         + "are reachable; start a new host with joinsCluster and an empty directory, or remove it"

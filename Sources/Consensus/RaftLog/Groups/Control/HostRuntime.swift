@@ -467,7 +467,7 @@ final class HostRuntime: Sendable {
     }
   }
 
-  private func directoryNode() throws -> ReplicatedStateMachine<DirectoryMachine> {
+  func directoryNode() throws -> ReplicatedStateMachine<DirectoryMachine> {
     if let node = supervisor(of: 0)?.node as? ReplicatedStateMachine<DirectoryMachine> {
       return node
     }
