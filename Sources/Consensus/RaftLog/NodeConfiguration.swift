@@ -135,6 +135,10 @@ public struct NodeConfiguration: Sendable {
     if let cycle = options.scrubCycle, cycle < .milliseconds(1) {
       throw invalid("scrubCycle is \(cycle); use at least 1 millisecond, or nil to disable scrubs")
     }
+    // The node's own commands, such as a trim, are entries too.
+    if case let limit = options.engine.entryBytesMax, limit < 64 {
+      throw invalid("entryBytesMax is \(limit); a replicated log needs at least 64 bytes")
+    }
     if let policy = options.snapshots {
       guard (.milliseconds(1) ... .seconds(86_400)).contains(policy.retryInterval) else {
         throw invalid("retryInterval is \(policy.retryInterval); use 1 millisecond to 1 day")

@@ -117,6 +117,13 @@ import Tracing
     #expect(error?.code == .invalidOptions)
   }
 
+  @Test func entryLimitThatExcludesATrimIsRejected() async {
+    var configuration = configuration
+    configuration.options.engine.entryBytesMax = 17
+    let error = await #expect(throws: NodeError.self) { try await Sum.node(configuration).run() }
+    #expect(error?.code == .invalidOptions)
+  }
+
   @Test(arguments: [Duration.milliseconds(50), .seconds(Int64.max)])
   func invalidElectionTimeoutIsRejected(_ timeout: Duration) async {
     var configuration = configuration

@@ -62,7 +62,8 @@ public struct EngineOptions: Sendable {
   public var bulkWriteBytes: Int = 32 << 10
   /// The maximum payload size of an entry, from 1 byte to 64 MiB. The default is 4 MiB.
   ///
-  /// Appending a larger payload fails with `LogError.Code.entryTooLarge`.
+  /// Appending a larger payload fails with `LogError.Code.entryTooLarge`. A cluster node requires at
+  /// least 64 bytes.
   public var entryBytesMax: Int = 4 << 20
   /// The maximum total size of the payloads in a batch, before compression. Must be positive. The
   /// default is 1 MiB.
