@@ -1,5 +1,5 @@
 import LogFormat
-import LogIO
+package import LogIO
 import LogRecovery
 import LogStorage
 import Raft
@@ -55,7 +55,7 @@ struct BackupSource {
     let bytes = evidence.segments.reduce(0) { $0 + ($1.fileBytes ?? 0) }
     averageEntryBytes = Double(bytes) / Double(view.lastIndex + 2 - view.firstIndex)
     if isCluster { try readMember(scan) } else { try readStandalone(scan, in: directory) }
-    if [.removed, .rolledBack].contains(where: { Self.host(of: directory, has: $0) }) {
+    if directory.isOnOutdatedHost {
       problems.append(
         "the host was removed or rolled back, so it lacks the group's later entries; back up a "
           + "current member")
@@ -75,15 +75,6 @@ struct BackupSource {
       // A read-only file system has nothing to sync.
       guard [.readOnlyFileSystem, .invalidArgument].contains(error.errno) else { throw error }
     }
-  }
-
-  /// A group's own files do not show what has happened to its host.
-  private static func host(of directory: any StorageDirectory, has marker: HostDisk.Marker) -> Bool
-  {
-    directory is POSIXDirectory
-      && [marker.rawValue, POSIXDirectory.hostFileName].allSatisfy {
-        (try? POSIXDirectory(path: "\(directory.path)/..").open($0, .read)) != nil
-      }
   }
 
   private mutating func readStandalone(_ scan: StableScan, in directory: any StorageDirectory)
@@ -117,7 +108,7 @@ struct BackupSource {
     let base = snapshot?.header.position ?? LogPosition()
     (boundary, epochs) = (snapshot?.header.boundary ?? base, snapshot?.header.epochs ?? epochs)
     last = base
-    guard snapshot != nil || terms.lastIndex > 0 || recovery.lossRecord != nil else {
+    guard !recovery.isEmpty else {
       throw LogError(.noLog, "the node in \(path) has no data yet; back up a member of the cluster")
     }
     if terms.contains(base) {
@@ -186,5 +177,17 @@ struct BackupSource {
       return true
     }
     return damage
+  }
+}
+
+extension StorageDirectory {
+  /// Whether this is a group on a host that was removed or rolled back, which the group's own files
+  /// do not show.
+  package var isOnOutdatedHost: Bool {
+    func hostHas(_ file: String) -> Bool {
+      (try? POSIXDirectory(path: "\(path)/..").open(file, .read)) != nil
+    }
+    return self is POSIXDirectory && hostHas(POSIXDirectory.hostFileName)
+      && [HostDisk.Marker.removed, .rolledBack].contains { hostHas($0.rawValue) }
   }
 }

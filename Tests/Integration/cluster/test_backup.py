@@ -345,7 +345,7 @@ def test_restore_keeps_streams_ends_sessions_and_stops_at_a_time(cluster):
     assert node.call("RAFT", "SESSION") > later_session
 
 
-def test_backup_of_a_group_fails_if_its_host_was_removed(cluster):
+def test_backup_and_recovery_of_a_group_fail_if_its_host_was_removed(cluster):
     node = cluster.start(size=1)[1]
     node.stop()
     shutil.copytree(node.log.path, "host/group@1")
@@ -354,6 +354,8 @@ def test_backup_of_a_group_fails_if_its_host_was_removed(cluster):
     raftlog(*backup)
     Path("host/REMOVED").touch()
     assert "the host was removed" in raftlog(*backup, status=Exit.FILE_MISSING).stderr
+    recovery = "recover-quorum", "--data", "host/group@1", "--into", "new"
+    assert "not known to be a member" in raftlog(*recovery, status=Exit.USAGE).stderr
 
 
 def test_each_quorum_recovery_ends_the_sessions_and_issues_other_ids(cluster):

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import redis
 
+from harness.cluster import Node
 from harness.faults import flip_bits, zero_pages
 from harness.log import Log
 from harness.process import Exit, raftlog, wait_until, walinspect
@@ -141,7 +142,8 @@ def test_recovery_keeps_all_entries_without_current_metadata(cluster, pattern, f
             path.write_bytes(content)
         else:
             path.unlink()
-    recover_accepting_loss(node)
+    plan = recover_accepting_loss(node)
+    assert ("--cluster-name" in plan) == ((pattern, fault) == ("vote-*", "deleted"))
     assert [key for key in values if node.call("GET", key) != values[key]] == []
 
 
@@ -195,17 +197,52 @@ def test_recovery_without_initial_snapshot_needs_id_and_address(cluster):
     assert node.call("GET", "key") == "1"
 
 
-def test_node_whose_log_removes_it_can_be_recovered(cluster):
-    node = cluster.start().leader()
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_removed_node_is_recovered_only_with_id_and_address(cluster, is_leader):
+    leader = cluster.start().leader()
+    node = leader if is_leader else next(other for other in cluster if other is not leader)
     write(node, "key", 1)
-    cluster.retry_on_election(lambda: node.call("RAFT", "REMOVE", node.id))
-    for member in cluster:
+    cluster.converge()
+    if not is_leader:
+        node.stop()  # Its log will lack the removal.
+    cluster.retry_on_election(lambda: leader.call("RAFT", "REMOVE", node.id))
+    if not is_leader:
+        node.start()
+        wait_until(lambda: node.status().get("reason") == "removed", "the node knows its removal")
+        node.stop()
+    for member in cluster.running:
         member.kill()
     assert re.search("^warning .*removed", recover_quorum(node).stdout, re.MULTILINE)
     assert "--id" in recover_quorum(node, "--into", "new", status=Exit.USAGE).stderr
     recover_quorum(node, "--into", "new", "--id", node.id, "--address", node.peer_address)
     start_recovered(node)
     assert node.call("GET", "key") == "1"
+
+
+def test_node_that_never_received_data_is_refused(cluster):
+    node = cluster.start(size=1)[1]
+    joiner = Node(cluster, 2)
+    cluster.nodes.append(joiner)
+    joiner.start("--join", node.peer_address, peers=[joiner])
+    wait_until(joiner.status, "the node has started")
+    joiner.stop()
+    options = ("--into", "new", "--id", 1, "--address", joiner.peer_address)
+    assert "no data" in recover_quorum(joiner, *options, status=Exit.NOT_FOUND).stderr
+    assert not Path("new").exists()
+
+
+@pytest.mark.parametrize("address", ["host:0", "h" * 2000 + ":1"], ids=["port 0", "too long"])
+def test_unusable_address_is_refused(address):
+    raftlog("recover-quorum", "--data", "old", "--address", address, status=Exit.USAGE)
+
+
+def test_recovered_node_refuses_the_peers_of_the_old_cluster(cluster, survivor):
+    """Otherwise, recovering every node would give three clusters that all accept writes."""
+    recover_quorum(survivor, "--into", "new")
+    survivor.log = Log("new")
+    survivor.start()
+    wait_until(survivor.has_exited, "the node has exited")
+    assert "only peer" in survivor.stderr
 
 
 def test_recovered_cluster_keeps_data_grows_and_rejects_old_member(cluster, survivor):

@@ -119,10 +119,11 @@ import Testing
       cluster.advance(by: .microseconds(100))
     }
     for id in cluster.nodes { cluster.kill(id) }
-    cluster[diskOf: 1] = try recovered(cluster)
-    try cluster.restart(1)
-    #expect(
-      "\(failure(of: 1, in: cluster) as Any)".contains("does not begin with an initial state"))
+    let new = try TestCluster(nodes: 1, node: Sum.node)
+    new.kill(1)
+    new[diskOf: 1] = try recovered(cluster)
+    try new.restart(1)
+    #expect("\(failure(of: 1, in: new) as Any)".contains("does not begin with an initial state"))
   }
 
   @Test func soleFounderThatLosesItsDirectoryFindsItsCluster() async throws {

@@ -138,11 +138,12 @@ import Testing
 
   @Test func quorumRecoveryRebindsTheDatabase() throws {
     let database = Database()
-    let cluster = try makeCluster(database, Database(), Database())
-    try cluster.perform(5, idempotencyKey: "a", on: 1)
-    for id in cluster.nodes { cluster.kill(id) }
-    let recovered = SimulatedDisk()
-    _ = try QuorumRecovery(from: cluster[diskOf: 1]).createCluster(
+    let old = try makeCluster(database, Database(), Database())
+    try old.perform(5, idempotencyKey: "a", on: 1)
+    for id in old.nodes { old.kill(id) }
+    let (cluster, recovered) = (try makeCluster(database), SimulatedDisk())
+    cluster.kill(1)
+    _ = try QuorumRecovery(from: old[diskOf: 1]).createCluster(
       1, at: cluster.address(of: 1), in: recovered, options: .small, seed: 9,
       reporter: StorageReporter(cluster[1].configuration.logger))
     cluster[diskOf: 1] = recovered

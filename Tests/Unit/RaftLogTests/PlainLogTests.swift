@@ -221,19 +221,23 @@ import Testing
     try await cluster.run {
       try await append(1...40)
       try await compact()
-      for id in cluster.nodes { cluster.kill(id) }
-      let (survivor, recovered) = (cluster[diskOf: 1], SimulatedDisk())
-      let segments = try survivor.list().map(\.name).filter { SegmentName($0) != nil }
-      try survivor.remove(segments.sorted()[1])
-      _ = try QuorumRecovery(from: survivor).createCluster(
-        1, at: cluster.address(of: 1), in: recovered, options: .small, seed: 9,
-        reporter: StorageReporter(nil))
-      cluster[diskOf: 1] = recovered
-      try cluster.restart(1)
-      let first = try await #require(cluster[1].entries().first { _ in true })
+    }
+    for id in cluster.nodes { cluster.kill(id) }
+    let (survivor, recovered) = (cluster[diskOf: 1], SimulatedDisk())
+    let segments = try survivor.list().map(\.name).filter { SegmentName($0) != nil }
+    try survivor.remove(segments.sorted()[1])
+    _ = try QuorumRecovery(from: survivor).createCluster(
+      1, at: cluster.address(of: 1), in: recovered, options: .small, seed: 9,
+      reporter: StorageReporter(nil))
+    let new = try TestCluster(nodes: 1) { ReplicatedLog(codec: .json(Int.self), configuration: $0) }
+    new.kill(1)
+    new[diskOf: 1] = recovered
+    try new.restart(1)
+    try await new.run {
+      let first = try await #require(new[1].entries().first { _ in true })
       #expect(first.value > 1)
-      #expect(try await cluster[1].entries().values() == Array(first.value...40))
-      #expect(try await cluster[1].bounds.firstIndex == first.index)
+      #expect(try await new[1].entries().values() == Array(first.value...40))
+      #expect(try await new[1].bounds.firstIndex == first.index)
     }
   }
 

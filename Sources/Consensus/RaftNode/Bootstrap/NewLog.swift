@@ -51,7 +51,7 @@ package struct NewLog: ~Copyable {
     var (random, options) = (SplitMix64(seed: seed), options)
     // The first open creates the reserve. Until then, preallocation may need its space.
     let reserveBytes = exchange(&options.reserveBytes, with: 0)
-    let incarnation = UID(using: &random)
+    let incarnation = UID(foundingAt: ancestor.lastIndex + 1, random: random.next())
     let group = UID(inheritingFrom: ancestor.group, through: ancestor.lastIndex, by: incarnation)
     let plan = try LogOpener.open(
       directory, options: options, group: group, incarnation: incarnation,

@@ -32,6 +32,10 @@ package struct QuorumRecovery: Sendable {
   package var incarnation: UID { survivor.log.vote.incarnation }
   /// The latest readable configuration, which is empty if there is none.
   package var members: Configuration { survivor.configuration }
+  /// Whether a peer has reported the survivor's removal, which its own log need not contain.
+  package var isRemoved: Bool {
+    survivor.log.diagnosis.evidence.watermark.record?.isRemoved == true
+  }
   /// The position of the newest valid snapshot, or zero if there is no snapshot.
   package var snapshot: LogPosition { survivor.snapshot?.info.position ?? LogPosition() }
 
@@ -101,7 +105,8 @@ package struct QuorumRecovery: Sendable {
   /// Reads the directory of a stopped member.
   ///
   /// - Throws: `LogError` with the code `foreign` if the directory does not belong to a cluster
-  ///   member, or `corrupt` if its state cannot be reconstructed.
+  ///   member, `noLog` if that never received data, or `corrupt` if its state cannot be
+  ///   reconstructed.
   package init(from directory: any StorageDirectory) throws(LogError) {
     self.directory = directory
     do {
@@ -118,6 +123,9 @@ package struct QuorumRecovery: Sendable {
         diagnosis, in: directory, fallbackVote: Self.fallbackVote(evidence))
       clusterName = evidence.newestVote?.clusterName
       try requireSnapshot()
+      if survivor.isEmpty, loss == nil {
+        throw LogError(.noLog, "the node in \(directory.path) has no data; recover another member")
+      }
       boundary = try findBoundary()
       last = try replay(from: boundary.index + 1) { _, _ in } ?? boundary
     } catch {

@@ -12,6 +12,17 @@ extension UID {
       high: ancestor.high ^ incarnation.high, low: ancestor.low ^ incarnation.low ^ lastIndex)
   }
 
+  /// Derives the incarnation of the first member of a restored or recovered cluster, whose
+  /// configuration entry is at `index`.
+  init(foundingAt index: LogIndex, random: UInt64) {
+    self.init(high: random, low: random.byteSwapped ^ index)
+  }
+
+  /// Returns whether this member restored or recovered its cluster with the configuration at `index`.
+  package func isFounder(ofConfigurationAt index: LogIndex) -> Bool {
+    self == UID(foundingAt: index, random: high)
+  }
+
   /// Returns the last index that this cluster shares with `ancestor`, or `nil` unless the member
   /// with this incarnation was recovered from `ancestor`.
   package func lastIndex(inheritedFrom ancestor: UID, by incarnation: UID) -> LogIndex? {

@@ -37,6 +37,9 @@ package struct NodeRecovery: Sendable {
     return log.boundary.index + 1...position.index
   }
 
+  /// Whether the node has not received any data yet.
+  package var isEmpty: Bool { snapshot == nil && log.terms.lastIndex == 0 && lossRecord == nil }
+
   /// The loss record with which the node would start.
   package var lossRecord: LossRecord? {
     log.loss?.merged(with: log.vote.lossRecord) ?? log.vote.lossRecord

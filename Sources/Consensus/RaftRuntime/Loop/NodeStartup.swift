@@ -389,17 +389,16 @@ final class NodeStartup: @unchecked Sendable {
         "the node in \(options.path) belongs to a cluster with other members, so it needs an "
           + "address; start it with its own address in the peer list")
     }
-    // The configuration entry of a restore directly follows the restored entries.
-    let restored = member.node.group.lastIndex(inheritedFrom: .archive, by: member.node.incarnation)
-    if let restored, status.configuration.index == restored + 1,
+    // Restoring or recovering every node of a cluster would give several clusters.
+    if member.node.incarnation.isFounder(ofConfigurationAt: status.configuration.index),
       options.join.contains(where: { $0.address != options.localAddress?.address })
         || options.peers.contains(where: { $0.id != options.id })
     {
       return fail(
         .invalidOptions,
-        "\(options.path) was restored as a new cluster of one node, but its settings name other "
-          + "nodes. Restore only one node, and start it with itself as its only peer. Then let the "
-          + "others join it with empty directories, and add them as members")
+        "\(options.path) was restored or recovered as a new cluster of one node, but its settings "
+          + "name other nodes. Use only one such node, and start it with itself as its only peer. "
+          + "Then let the others join it with empty directories, and add them as members")
     }
     if members.count > 1, let problem = options.localAddress?.wildcardProblem {
       return fail(.invalidOptions, problem)

@@ -43,7 +43,8 @@ public struct PeerAddress: Hashable, Sendable {
     }
     // Spaces, commas and control characters would break the lists in which addresses appear.
     let isValid = host.utf8.allSatisfy { $0 > 0x20 && !",[]\u{7F}".utf8.contains($0) }
-    return isValid && !host.isEmpty ? (String(host), Int(port)) : nil
+    // 255 bytes are the limit of DNS (RFC 1035 2.3.4).
+    return isValid && (1...255).contains(host.utf8.count) ? (String(host), Int(port)) : nil
   }
 
   /// Formats `HOST:PORT`, with brackets around an IPv6 address.

@@ -81,7 +81,7 @@ struct RecoverQuorum: RaftlogCommand {
     if let id, id == 0 || id > Int64.max {
       throw ValidationError("--id must be at least 1 and below 2^63.")
     }
-    if let address, PeerAddress.hostAndPort(address) == nil {
+    if let address, PeerAddress.hostAndPort(address)?.port ?? 0 == 0 {
       throw ValidationError("--address must be HOST:PORT, such as 10.0.0.2:7001.")
     }
     if into == "" { throw ValidationError("--into must not be empty.") }
@@ -107,10 +107,11 @@ struct RecoverQuorum: RaftlogCommand {
     defer { lock?.release() }
     var recovery = try QuorumRecovery(from: directory)
     if let clusterName { recovery.clusterName = clusterName }
-    // A node whose log removes it can still be the only survivor with the acknowledged writes.
-    let member = recovery.members.members.first { $0.incarnation == recovery.incarnation }
+    // A removed node can still be the only survivor with the acknowledged writes.
+    let listed = recovery.members.members.first { $0.incarnation == recovery.incarnation }
+    let member = recovery.isRemoved || directory.isOnOutdatedHost ? nil : listed
     let (stale, doubts) = try recovery.staleEntries()
-    try printSummary(recovery, member, stale: stale, doubts: doubts)
+    try printSummary(recovery, listed, isMember: member != nil, stale: stale, doubts: doubts)
     let losses = [recovery.retainedLoss, recovery.loss].compactMap(\.self)
     let acceptOptions =
       losses.map { " --accept-loss \($0.argumentValue)" }.joined()
@@ -125,8 +126,9 @@ struct RecoverQuorum: RaftlogCommand {
     }
     guard let id = id ?? member?.id, let peerAddress = address ?? member?.address else {
       throw CommandFailure(
-        .usage, "\(data.path) does not list the node as a member; add --id and --address"
-      )
+        .usage,
+        "the node in \(data.path) is not known to be a member; recover a member, or add --id and "
+          + "--address")
     }
     guard acceptLoss.map(\.loss).cover(losses), acceptStale || stale.isEmpty else {
       let effects =
@@ -149,6 +151,7 @@ struct RecoverQuorum: RaftlogCommand {
       run this command, adding any other options that it had before:
         raftlog serve --id \(id) --data \(target)\(peers) --client HOST:PORT\(name)
       Replace HOST:PORT with the node's client address. For a hosted group, call importGroup instead.
+      The new cluster cannot write to the old archive. Give --archive a new location.
       """)
     guard !peerAddress.isEmpty else { return .clean }
     try StandardOutput.line(
@@ -170,7 +173,7 @@ struct RecoverQuorum: RaftlogCommand {
   }
 
   private func printSummary(
-    _ recovery: QuorumRecovery, _ survivor: Member?, stale: [Loss], doubts: [Doubt]
+    _ recovery: QuorumRecovery, _ survivor: Member?, isMember: Bool, stale: [Loss], doubts: [Doubt]
   ) throws {
     let name = survivor.map { "\($0.id)" } ?? "(unknown ID)"
     let others = recovery.members.members.filter { $0.id != survivor?.id }.map {
@@ -190,10 +193,15 @@ struct RecoverQuorum: RaftlogCommand {
     }
     for range in recovery.unreadable { try StandardOutput.line("unreadable          \(range)") }
     for doubt in doubts { try StandardOutput.line("warning             \(doubt)") }
-    if survivor == nil, !others.isEmpty {
+    if !isMember {
       try StandardOutput.line(
-        "warning             the last readable configuration does not include this node; if it was "
-          + "removed or had not joined, the cluster may have continued without it")
+        "warning             this node is not known to be a member; if it was removed, was rolled "
+          + "back or had not joined, the cluster may have continued without it")
+    }
+    if recovery.survivor.log.diagnosis.evidence.newestVote == nil, clusterName == nil {
+      try StandardOutput.line(
+        "warning             any cluster name was lost with the vote files; set it with "
+          + "--cluster-name")
     }
     for range in stale {
       try StandardOutput.line("stale to accept     \(range), not known to be committed")
