@@ -140,6 +140,20 @@ def test_requested_scrub_ends_although_a_pass_outlasts_the_cycle(cluster):
     assert node.call("RAFT", "SCRUB")[1] == 0
 
 
+def test_later_requests_do_not_keep_a_scrub_from_ending(cluster):
+    node = cluster.start(size=1)[1]
+    node.fill(writes=200, keys=200, value_bytes=50_000)
+    node.call("RAFT", "SNAPSHOT")
+    with node.connection() as first:
+        first.send_command("RAFT", "SCRUB")
+        for _ in range(5000):
+            if first.can_read(timeout=0.001):
+                break
+            with node.connection() as other:
+                other.send_command("RAFT", "SCRUB")
+        assert first.can_read() and first.read_response()[1] == 0
+
+
 def test_scrub_redirects_writes_to_file_replaced_by_identical_copy(cluster):
     node = cluster.start(size=1)[1]
     node.call("RAFT", "SCRUB")

@@ -359,7 +359,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     member.applyScheduler.applyPendingEntries(of: member)
     member.snapshots.update(member)
     if !member.damage.pendingFindings.isEmpty { resolveFindings(member) }
-    if member.scrubs.hasWaiters, !member.node.isScrubRequested {
+    if member.scrubs.isRunning, !member.node.isScrubRequested {
       member.scrubs.finish(
         segmentCount: member.node.storage.segments.count, unrepaired: member.damage.unrepaired,
         unchecked: member.node.uncheckedFile)
@@ -376,6 +376,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     member.sleep?.update(member)
     host.flush()
     scheduleDeadline(member)
+    if member.scrubs.startNext() { step(.scrub) }
   }
 
   private func scheduleDeadline(_ member: OpenMember) {
@@ -503,7 +504,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   func scrub(_ reply: Reply<ScrubReport>) {
     guard let member = member(orFail: reply) else { return }
     member.scrubs.add(reply)
-    step(.scrub)
+    if member.scrubs.startNext() { step(.scrub) }
   }
 
   /// Completes `reply` with the pending result of a comparison.

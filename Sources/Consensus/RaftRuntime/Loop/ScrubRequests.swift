@@ -13,39 +13,50 @@ public struct ScrubReport: Hashable, Sendable {
 }
 
 /// Tracks the requests that wait for a scrub to finish.
+///
+/// A scrub in progress may have missed new damage, so requests that arrive meanwhile share the next.
 struct ScrubRequests {
   private var waiters: [(repairCount: Int, reply: Reply<ScrubReport>)] = []
+  /// The number of waiters, from the first, that the scrub in progress answers.
+  private var runningCount = 0
 
-  var hasWaiters: Bool { !waiters.isEmpty }
+  var isRunning: Bool { runningCount > 0 }
 
   mutating func add(_ reply: Reply<ScrubReport>) { waiters.append((0, reply)) }
+
+  /// Returns whether the caller must start a scrub.
+  mutating func startNext() -> Bool {
+    guard !isRunning else { return false }
+    runningCount = waiters.count
+    return isRunning
+  }
 
   mutating func recordRepair() {
     for i in waiters.indices { waiters[i].repairCount += 1 }
   }
 
-  /// Completes all requests. Call this when all checks and repair attempts have finished.
+  /// Answers the scrub's requests. Call this when all checks and repair attempts have finished.
   mutating func finish(segmentCount: Int, unrepaired: [DamagedFile], unchecked: String?) {
-    if let unchecked, unrepaired.isEmpty {
-      return fail(
-        ReplicatedLogError(
-          .overloaded,
-          "the scrub could not read \(unchecked); check the disk and the open file limit, and retry"
-        ))
-    }
+    let finished = waiters.prefix(runningCount)
+    waiters.removeFirst(exchange(&runningCount, with: 0))
     let descriptions = unrepaired.map { "\($0.name): \($0.fault)" }.sorted()
-    for (repairCount, reply) in waiters {
-      reply.succeed(
-        ScrubReport(
-          segmentCount: segmentCount, repairedFileCount: repairCount, corruptFiles: descriptions))
+    for (repairCount, reply) in finished {
+      if let unchecked, unrepaired.isEmpty {
+        reply.fail(
+          ReplicatedLogError(
+            .overloaded,
+            "the scrub could not read \(unchecked); check the disk and the open file limit, and retry"
+          ))
+      } else {
+        reply.succeed(
+          ScrubReport(
+            segmentCount: segmentCount, repairedFileCount: repairCount, corruptFiles: descriptions))
+      }
     }
-    waiters = []
   }
 
-  mutating func shutdown() { fail(.stopped) }
-
-  private mutating func fail(_ error: ReplicatedLogError) {
-    for (_, reply) in waiters { reply.fail(error) }
-    waiters = []
+  mutating func shutdown() {
+    for (_, reply) in waiters { reply.fail(.stopped) }
+    (waiters, runningCount) = ([], 0)
   }
 }
