@@ -231,7 +231,7 @@ def test_node_that_never_received_data_is_refused(cluster):
     assert not Path("new").exists()
 
 
-@pytest.mark.parametrize("address", ["host:0", "h" * 2000 + ":1"], ids=["port 0", "too long"])
+@pytest.mark.parametrize("address", ["h:0", "h" * 2000 + ":1", f"h:{1:02000}"], ids=len)
 def test_unusable_address_is_refused(address):
     raftlog("recover-quorum", "--data", "old", "--address", address, status=Exit.USAGE)
 

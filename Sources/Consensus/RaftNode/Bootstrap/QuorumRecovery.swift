@@ -124,7 +124,7 @@ package struct QuorumRecovery: Sendable {
       clusterName = evidence.newestVote?.clusterName
       try requireSnapshot()
       if survivor.isEmpty, loss == nil {
-        throw LogError(.noLog, "the node in \(directory.path) has no data; recover another member")
+        throw LogError(.noLog, "the node in \(directory.path) has no data yet")
       }
       boundary = try findBoundary()
       last = try replay(from: boundary.index + 1) { _, _ in } ?? boundary

@@ -32,7 +32,8 @@ public struct PeerAddress: Hashable, Sendable {
   /// Parses `HOST:PORT`, or returns nil if the text is malformed. An IPv6 address needs brackets,
   /// because `::1:7001` is itself an address.
   package static func hostAndPort(_ text: some StringProtocol) -> (host: String, port: Int)? {
-    guard let colon = text.lastIndex(of: ":"),
+    // A host name has at most 255 bytes (RFC 1035 2.3.4).
+    guard text.utf8.count <= 255 + ":65535".utf8.count, let colon = text.lastIndex(of: ":"),
       let port = UInt16(text[text.index(after: colon)...])
     else { return nil }
     var host = text[..<colon]
@@ -43,8 +44,7 @@ public struct PeerAddress: Hashable, Sendable {
     }
     // Spaces, commas and control characters would break the lists in which addresses appear.
     let isValid = host.utf8.allSatisfy { $0 > 0x20 && !",[]\u{7F}".utf8.contains($0) }
-    // 255 bytes are the limit of DNS (RFC 1035 2.3.4).
-    return isValid && (1...255).contains(host.utf8.count) ? (String(host), Int(port)) : nil
+    return isValid && !host.isEmpty ? (String(host), Int(port)) : nil
   }
 
   /// Formats `HOST:PORT`, with brackets around an IPv6 address.
