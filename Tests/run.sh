@@ -46,7 +46,9 @@ fi
 # The tests that listen on ports therefore run separately.
 listening='^(RaftLogTests|RaftTransportTests|RESPServerTests)\.'
 "${swift_test[@]}" --filter "$listening"
-"${swift_test[@]}" --skip "$listening"
+skipped=$listening
+[ $tier = extended ] || skipped+='|(StorageExploration|RepairExploration|ReaderComparison)Tests'
+"${swift_test[@]}" --skip "$skipped"
 
 step "integration tests"
 Tests/Integration/run.sh "$@"
