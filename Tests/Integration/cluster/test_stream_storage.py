@@ -235,6 +235,35 @@ def test_node_joins_once_a_corrupt_record_is_deleted(cluster):
     check(new, "s", [n for n in range(1, last + 1) if n != 5])
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_record", [True, False], ids=["record", "string"])
+def test_obsolete_entry_that_is_corrupt_on_all_nodes_blocks_nothing(cluster, is_record):
+    node = cluster.start().leader()
+    if is_record:
+        append(node, "s", 20, batch=1)
+    else:
+        cluster.retry_on_election(lambda: node.call("SET", "key", body("s", 5)))
+    cluster.converge()
+    for member in cluster:
+        member.call("RAFT", "SNAPSHOT")
+    cluster.stop()
+    for member in cluster:
+        segment = next(f for f in member.log.path.glob("*.wal") if b"<s:5>" in f.read_bytes())
+        flip_bits(segment, segment.read_bytes().index(b"<s:5>") + 100)
+        member.start()
+    cluster.wait_until_ready()
+    cluster.retry_on_election(lambda: node.call("XDEL", "s", 5))
+    for member in cluster:
+        cluster.wait_until(lambda m=member: m.try_call("RAFT", "SCRUB"), "the damage is gone")
+    raftlog("backup", "--data", node.log, "--to", "archive", "--at", client_addresses(cluster))
+    new = Node(cluster, 4)
+    new.start("--join", node.peer_address, peers=[new])
+    raftlog("members", "add", new.member, "--at", client_addresses(cluster))
+    cluster.nodes.append(new)
+    check(new, "s", [n for n in range(1, 21) if is_record and n != 5])
+    assert new.call("STRLEN", "key") == (0 if is_record else RECORD_BYTES)
+
+
 def test_scrub_without_descriptors_fails(cluster):
     node = cluster.start("--scrub-every", "off", size=1)[1]
     append(node, "s", 10, batch=1)

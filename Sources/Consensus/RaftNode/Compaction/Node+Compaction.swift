@@ -78,7 +78,7 @@ extension Node {
   /// The last corrupt entry, if no peer can have it, and whether the state machine retains it.
   package var lostEntry: (index: LogIndex, isRetained: Bool)? {
     let index = repairer.lastCorruptIndex
-    return index >= firstIndex && index <= applied && (isSoleMember || repairer.blocksAllPeers)
+    return index >= firstIndex && index <= applied && (isSoleMember || repairer.hasLostEntry)
       ? (index, index > releasedIndex) : nil
   }
 

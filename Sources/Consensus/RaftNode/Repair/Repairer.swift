@@ -13,8 +13,8 @@ import Raft
 /// - An entry from a peer is accepted only if its index and term match the local log (Log Matching,
 ///   Raft paper 5.3).
 /// - Corrupt entries are not served to any reader until the segment has been replaced.
-/// - If the peers have compacted the corrupt entries or never had them, this node compacts them, but
-///   only when it has an intact snapshot that covers them.
+/// - If no peer has an intact copy of the corrupt entries, this node compacts them, but only when it
+///   has an intact snapshot that covers them.
 struct Repairer: ~Copyable {
   /// A step of a repair that involves the core, so that the node has to perform it.
   indirect enum Request {
@@ -42,8 +42,8 @@ struct Repairer: ~Copyable {
   /// A file that had no verdict when the last requested scrub ended.
   private(set) var uncheckedFile: String?
 
-  /// The last corrupt entry that was applied here, and that every peer reported as absent.
-  private var absentIndex: LogIndex = 0
+  /// The last corrupt entry that was applied here, and that every peer has failed to supply.
+  private var lostIndex: LogIndex = 0
 
   /// Queues the scrubs of `suspects`, and starts periodic scrubs unless `cycle` is `nil`.
   init(suspects: [SegmentRecord], cycle: Duration?, seed: UInt64, at now: Duration) {
@@ -88,8 +88,8 @@ struct Repairer: ~Copyable {
       }
   }
 
-  /// Whether all peers are new, and wait for a corrupt entry.
-  var blocksAllPeers: Bool { isCorrupt(absentIndex) }
+  /// Whether an applied entry is corrupt here, and no peer has an intact copy.
+  var hasLostEntry: Bool { isCorrupt(lostIndex) }
 
   /// Returns whether this node has no peers.
   func isSoleMember(_ core: borrowing RaftCore) -> Bool {
@@ -376,12 +376,12 @@ struct Repairer: ~Copyable {
       request = requestLeaderSnapshot(
         for: max(range.lowerBound, node.applied + 1), fetch, node.core)
       if node.core.roleKind != .leader { return request }
-    } else if fetch.absenceTerms.count >= max(1, peers(node.core).count),
+    } else if !fetch.failedPeers.isEmpty, fetch.failedPeers.isSuperset(of: peers(node.core)),
       node.applied >= range.upperBound
     {
-      // Every peer is new and waits for these entries. A snapshot can replace those that are released.
+      // No peer has an intact copy. A snapshot can replace the entries that are released.
       let last = range.upperBound
-      absentIndex = last
+      lostIndex = last
       if node.snapshots.newest.map({ $0.position.index < last || $0.boundary.index >= last })
         ?? true
       {
@@ -479,6 +479,7 @@ struct Repairer: ~Copyable {
     _ reply: RepairReply, _ envelope: Envelope, from incarnation: UID, in fetch: inout RepairFetch,
     _ core: borrowing RaftCore
   ) -> Event? {
+    fetch.recordFailure(of: envelope.from)
     guard reply.compacted < reply.first else {
       fetch.recordCompaction(by: envelope.from, through: reply.compacted)
       return nil

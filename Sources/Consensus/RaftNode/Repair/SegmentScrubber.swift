@@ -215,6 +215,8 @@ struct RepairFetch {
   /// The term in which each peer replied that it lacks the first missing entry, keyed by
   /// incarnation. Peers that may have lost entries are excluded.
   private(set) var absenceTerms: [UID: Term] = [:]
+  /// The queried peers that have replied without the first missing entry, for any reason.
+  private(set) var failedPeers: Set<NodeID> = []
   /// The corrupt batches whose intact entries are taken from the local file.
   private let partial: [ClosedRange<LogIndex>]
   /// The queried peers that have compacted the entries, with their last compacted index.
@@ -256,8 +258,10 @@ struct RepairFetch {
       missing.insert(batch.indices.upperBound + 1...range.upperBound, at: 0)
     }
     preferredPeer = peer ?? preferredPeer
-    (queriedPeers, absenceTerms, compactedIndexByPeer) = ([], [:], [:])
+    (queriedPeers, failedPeers, absenceTerms, compactedIndexByPeer) = ([], [], [:], [:])
   }
+
+  mutating func recordFailure(of peer: NodeID) { failedPeers.insert(peer) }
 
   mutating func recordCompaction(by peer: NodeID, through index: LogIndex) {
     compactedIndexByPeer[peer] = index

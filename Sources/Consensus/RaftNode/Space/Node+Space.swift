@@ -93,11 +93,11 @@ extension Node {
   /// The estimated size of the log and the published snapshots.
   package var fileBytes: Int { engine.diskBytes + newestSnapshotBytes + snapshots.olderBytes }
 
-  /// Whether another group, `segmentToShrink` or a new peer waits for the compaction after a snapshot.
+  /// Whether another group, `segmentToShrink` or a lost entry waits for the compaction after a snapshot.
   var owesSnapshot: Bool {
     now < space.release.end && snapshotIndex ?? 0 < space.release.index
       || engine.shrinksStart && snapshots.newest?.boundary.index ?? 0 < releasedIndex
-      || repairer.blocksAllPeers
+      || repairer.hasLostEntry
         && lostEntry.map { !$0.isRetained && snapshots.newest?.boundary.index ?? 0 < $0.index }
           == true
   }

@@ -232,14 +232,22 @@ extension Cluster {
     func corruption(_ member: SimulatedMember) -> String? {
       member.disk.state.firstCorruption(group: group, snapshotIndex: member.node.snapshotIndex)
     }
+    // An entry without an intact copy must be compacted if it is released and all peers can say so.
+    func isBeyondRepair(_ member: SimulatedMember) -> Bool {
+      let (count, boundary) = (configuration.members.count, member.node.newestSnapshot?.boundary)
+      guard count > 1, availableMembers(of: configuration).count == count,
+        member.damage?.destroyedEntries.allSatisfy({ $0.index <= boundary?.index ?? 0 }) == true
+      else { return hasIrreplaceableEntry(member) }
+      return false
+    }
     for member in remaining { step(member, .scrub) }
     // The delays add up to more than three minutes.
     for round in 0..<11 where !remaining.isEmpty {
       advance(to: time + 100_000_000 << UInt64(round), stepsMax: .max)
       remaining.removeAll { corruption($0) == nil }
-      if round > 5, remaining.allSatisfy(hasIrreplaceableEntry) { break }
+      if round > 5, remaining.allSatisfy(isBeyondRepair) { break }
     }
-    guard let member = remaining.first(where: { !hasIrreplaceableEntry($0) }), !needsOperator else {
+    guard let member = remaining.first(where: { !isBeyondRepair($0) }), !needsOperator else {
       if !remaining.isEmpty { report.tally(.blockedByDataLoss) }
       return
     }
