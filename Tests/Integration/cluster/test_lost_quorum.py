@@ -274,6 +274,28 @@ def test_recovered_cluster_keeps_data_grows_and_rejects_old_member(cluster, surv
     cluster.stop_and_verify()
 
 
+@pytest.mark.slow
+def test_recovered_node_repairs_the_entries_that_added_its_peers(cluster, survivor):
+    recover_quorum(survivor, "--into", "new-1")
+    for node in cluster:
+        node.log = Log(f"new-{node.id}")
+    survivor.start(peers=[survivor])
+    cluster.wait_until_ready()
+    for node in cluster[2], cluster[3]:
+        node.start("--join", survivor.peer_address, peers=[node])
+        raftlog("members", "add", node.member, "--at", survivor.client_address)
+    write(survivor, "after-join", 5)
+    cluster.converge()
+    survivor.stop()
+    records = walinspect("dump", "--json", survivor.log).records
+    kinds = [i for i, record in enumerate(records) if record.get("kind") == "configuration"]
+    for i in kinds[-4:]:
+        frame = next(record for record in records[i::-1] if record["type"] == "frame")
+        flip_bits(survivor.log.path / frame["file"], frame["offset"] + 9)
+    survivor.start(peers=list(cluster))
+    cluster.wait_until(lambda: survivor.try_call("GET", "after-join") == "5", "the node serves")
+
+
 def test_recovered_node_with_a_corrupt_configuration_can_be_recovered_again(survivor):
     recover_quorum(survivor, "--into", "new")
     start_recovered(survivor)

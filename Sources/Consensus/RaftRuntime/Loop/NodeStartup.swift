@@ -391,6 +391,7 @@ final class NodeStartup: @unchecked Sendable {
     }
     // Restoring or recovering every node of a cluster would give several clusters.
     if member.node.incarnation.isFounder(ofConfigurationAt: status.configuration.index),
+      !member.node.mayHaveOutdatedConfiguration,
       options.join.contains(where: { $0.address != options.localAddress?.address })
         || options.peers.contains(where: { $0.id != options.id })
     {
