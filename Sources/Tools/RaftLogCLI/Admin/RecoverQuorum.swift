@@ -208,7 +208,8 @@ struct RecoverQuorum: RaftlogCommand {
     }
     if let loss = recovery.retainedLoss {
       try StandardOutput.line(
-        "loss to accept      retained \(loss), because the last of them is unreadable")
+        "loss to accept      retained \(loss), because the last of them is unreadable; to keep "
+          + "the others, start the cluster and delete only that record with XDEL")
     }
     if let loss = recovery.loss {
       let reason = recovery.openEndedLossReason ?? "entry \(loss.first) is unreadable"

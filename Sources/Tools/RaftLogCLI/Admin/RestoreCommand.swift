@@ -65,7 +65,7 @@ struct RestoreCommand: RaftlogCommand {
     if id == 0 || id > Int64.max {
       throw ValidationError("--id must be at least 1 and below 2^63.")
     }
-    if PeerAddress.hostAndPort(address) == nil {
+    if PeerAddress.hostAndPort(address)?.port ?? 0 == 0 {
       throw ValidationError("--address must be HOST:PORT, such as 10.0.0.2:7001.")
     }
   }
