@@ -264,6 +264,56 @@ def test_obsolete_entry_that_is_corrupt_on_all_nodes_blocks_nothing(cluster, is_
     assert new.call("STRLEN", "key") == (0 if is_record else RECORD_BYTES)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["entries", "file", "stopped peer"])
+def test_record_that_is_corrupt_on_all_nodes_blocks_no_other_repair(cluster, fault):
+    node = cluster.start("--scrub-every", "off").leader()
+    append(node, "s", 9, batch=1)
+    cluster.converge()
+    for member in cluster:
+        member.call("RAFT", "SNAPSHOT")
+    for number in 1, 2, 3:
+        cluster.retry_on_election(lambda n=number: node.call("SET", n, body("key", n)))
+    cluster.converge()
+    for member in cluster:
+        member.kill()
+    for member in cluster:
+        if fault == "file" and member.id == 1:
+            segment = next(f for f in member.log.segments() if b"<s:5>" in f.read_bytes())
+            content = bytearray(segment.read_bytes())
+            first, end = content.index(b"<s:4>") - 1000, content.index(b"<s:8>")
+            content[first:end] = bytes(end - first)
+            segment.write_bytes(content)
+        else:
+            corrupt(member, "s", 5)
+            corrupt(member, "s", 2 * member.id - 1 if member.id != 3 else 9)
+        corrupt(member, "key", member.id)
+    running = [cluster[1], cluster[2]] if fault == "stopped peer" else list(cluster)
+    for member in running:
+        member.start()
+    for member in running:
+        cluster.wait_until(lambda m=member: m.try_call("STRLEN", 3), "the log is replayed")
+        with client(member) as connection:
+            for number in 1, 2, 3, 4, 6, 7, 8, 9:
+                records = cluster.retry_on_election(
+                    lambda n=number, c=connection: c.xrange("s", n, n)
+                )
+                assert records[0][1][b"v"] == body("s", number)
+
+
+@pytest.mark.slow
+def test_sole_voter_drops_a_corrupt_record_once_it_is_deleted(cluster):
+    node = cluster.start("--scrub-every", "off", size=1)[1]
+    append(node, "s", 9, batch=1)
+    corrupt(node, "s", 5)
+    assert not node.try_call("RAFT", "SCRUB")
+    node.call("XDEL", "s", 5)
+    cluster.wait_until(
+        lambda: node.call("RAFT", "SNAPSHOT") and node.try_call("RAFT", "SCRUB"), "it is gone"
+    )
+    check(node, "s", [1, 2, 3, 4, 6, 7, 8, 9])
+
+
 def test_scrub_without_descriptors_fails(cluster):
     node = cluster.start("--scrub-every", "off", size=1)[1]
     append(node, "s", 10, batch=1)

@@ -21,9 +21,9 @@ package struct DiskDamage: Sendable {
   package let damaged: [UInt8]?
 
   /// Creates damage that flips one bit of the byte at `offset`.
-  package init(flippingByteAt offset: Int, of file: String, contents: [UInt8]) {
+  package init(flippingBytesAt offsets: [Int], of file: String, contents: [UInt8]) {
     var bytes = contents
-    bytes[offset] ^= 1 << (offset % 8)
+    for offset in offsets { bytes[offset] ^= 1 << (offset % 8) }
     (kind, self.file, original, damaged) = (.bitFlip, file, contents, bytes)
   }
 

@@ -388,11 +388,15 @@ public struct RepairReply: Hashable, Sendable {
   public var term: Term
   /// Whether the sender may have lost entries, in which case a missing entry proves nothing.
   public var mayHaveLostEntries: Bool
+  /// The end of the sender's corrupt entries from `first` on, or 0 if it knows of none.
+  public var corruptThrough: LogIndex
 
   /// Creates a reply to the request that starts at `first`.
   public init(
-    first: LogIndex, compacted: LogIndex, term: Term = 0, mayHaveLostEntries: Bool = false
+    first: LogIndex, compacted: LogIndex, term: Term = 0, mayHaveLostEntries: Bool = false,
+    corruptThrough: LogIndex = 0
   ) {
+    self.corruptThrough = corruptThrough
     self.first = first
     self.compacted = compacted
     self.term = term

@@ -151,7 +151,7 @@ package struct Node: ~Copyable {
   package func entries(
     from index: LogIndex, through last: LogIndex, bytesMax: Int
   ) -> EntrySource? {
-    state.entries(from: index, through: last, bytesMax: bytesMax)
+    repairer.entries(from: index, through: last, bytesMax: bytesMax, state)
   }
 
   /// See `LogEngine.timeSeek`.

@@ -12,7 +12,8 @@ import Raft
 /// Invariants:
 /// - An entry from a peer is accepted only if its index and term match the local log (Log Matching,
 ///   Raft paper 5.3).
-/// - Corrupt entries are not served to any reader until the segment has been replaced.
+/// - Corrupt entries are never served. If a segment cannot be rebuilt because some of its entries
+///   are unavailable, readers get the peers' copies of the others from memory.
 /// - If no peer has an intact copy of the corrupt entries, this node compacts them, but only when it
 ///   has an intact snapshot that covers them.
 struct Repairer: ~Copyable {
@@ -80,12 +81,34 @@ struct Repairer: ~Copyable {
     segments.suspects.lazy.compactMap { $0.missing?.last?.upperBound }.max() ?? 0
   }
 
-  /// Returns whether an attempt to repair a corrupt entry in `first...last` has failed.
+  /// Returns whether an entry in `first...last` is still corrupt on disk after an attempt to repair
+  /// it.
   func hasUnrepairedEntries(from first: LogIndex, through last: LogIndex) -> Bool {
     first <= last
       && segments.suspects.contains {
-        $0.wasAttempted && $0.missing?.contains { $0.overlaps(first...last) } == true
+        guard $0.wasAttempted else { return false }
+        let i = $0.fetched.partitioningIndex { $0.indices.upperBound >= first }
+        return $0.missing?.contains { $0.overlaps(first...last) } == true
+          || i < $0.fetched.count && $0.fetched[i].indices.lowerBound <= last
       }
+  }
+
+  /// Like `NodeState.entries`, but prefers a peer's copy to a corrupt one.
+  func entries(
+    from index: LogIndex, through last: LogIndex, bytesMax: Int, _ node: borrowing NodeState
+  ) -> EntrySource? {
+    let source = node.entries(from: index, through: last, bytesMax: bytesMax)
+    guard case .disk? = source else { return source }
+    for suspect in segments.suspects {
+      let i = suspect.fetched.partitioningIndex { $0.indices.upperBound >= index }
+      guard i < suspect.fetched.count, suspect.fetched[i].indices.contains(index) else { continue }
+      let (batch, end) = (suspect.fetched[i].batch, suspect.fetched[i].indices.upperBound)
+      // The log may have been truncated since the fetch.
+      if let copy = node.engine.terms.entries(of: batch, from: index, through: min(last, end)) {
+        return .memory([copy])
+      }
+    }
+    return source
   }
 
   /// Whether an applied entry is corrupt here, and no peer has an intact copy.
@@ -241,7 +264,7 @@ struct Repairer: ~Copyable {
   private mutating func startNextScrub(_ node: inout NodeState) {
     for (i, suspect) in segments.suspects.enumerated() {
       if case .backingOff(let until) = suspect.stage, until > node.now { continue }
-      guard let job = node.engine.makeScrub(of: suspect.segment) else {
+      guard let job = node.engine.makeScrub(of: suspect.segment, with: suspect.fetched) else {
         segments.markNotReady(i, at: node.now)
         continue
       }
@@ -263,11 +286,11 @@ struct Repairer: ~Copyable {
     guard let suspect = segments.current, suspect.segment == uid else { return nil }
     let isActive = uid == node.engine.active.record.uid
     switch (suspect.stage, result) {
-    case (.scrubbing, .success(.corrupt(.shortFile, _, _))) where !isActive:
+    case (.scrubbing, .success(.corrupt(.shortFile, _, _, _))) where !isActive:
       // The segment was ended during the scrub, and sealing shortens the file. Scrub it again.
       segments.advance(to: .waiting(until: nil))
-    case (.scrubbing, .success(.corrupt(let fault, let missing, let partial))):
-      reportCorruption(fault.description, missing, &node)
+    case (.scrubbing, .success(.corrupt(let fault, let missing, let partial, let fetched))):
+      reportCorruption(fault.description, missing, fetched: fetched, &node)
       guard isActive else {
         return startRepair(RepairFetch(missing: missing, partial: partial), &node)
       }
@@ -288,9 +311,11 @@ struct Repairer: ~Copyable {
     case (.verifyingReplacement, _):
       node.engine.discardReplacement()
       postponeRepair(&node)
-    case (.rebuilding, .success(.corrupt)): postponeRepair(&node)
+    case (.rebuilding, .success(.corrupt(let fault, let missing, _, let fetched))):
+      reportCorruption(fault.description, missing, fetched: fetched, &node)
+      postponeRepair(&node)
     case (_, .failure(let error)):
-      if !error.isTransient { reportCorruption("\(error)", [], &node) }
+      if !error.isTransient { reportCorruption("\(error)", [], fetched: suspect.fetched, &node) }
       postponeRepair(&node)
     default: break
     }
@@ -298,8 +323,15 @@ struct Repairer: ~Copyable {
   }
 
   private mutating func reportCorruption(
-    _ fault: String, _ missing: [ClosedRange<LogIndex>], _ node: inout NodeState
+    _ fault: String, _ missing: [ClosedRange<LogIndex>], fetched: [StoredBatch],
+    _ node: inout NodeState
   ) {
+    // Part of an uncommitted batch must not be replicated, or part of a proposal could commit.
+    let commit = node.core.commitIndex
+    let usable = fetched.filter { stored in
+      stored.indices.upperBound <= commit || !missing.contains { $0.overlaps(stored.indices) }
+    }
+    segments.keep(usable, needed: node.engine.segment(containing: node.applied + 1)?.uid)
     guard let suspect = segments.recordCorruption(missing: missing) else { return }
     files.verifiedSnapshot = nil
     node.report(.corrupt(file: suspect.file, fault, missing: missing))
@@ -328,15 +360,15 @@ struct Repairer: ~Copyable {
     return continueFetch(fetch, &node)
   }
 
-  /// Takes missing entries from the cache, or requests them from the next peer. Rebuilds the
-  /// segment once all entries are available.
+  /// Takes missing entries from the cache, or requests them from the next peer. Then tries to
+  /// rebuild the segment with the entries that are available.
   private mutating func continueFetch(_ fetch: RepairFetch, _ node: inout NodeState) -> Request? {
     var fetch = fetch
     while let range = fetch.missing.first, let cached = node.entryCache.batches(covering: range) {
       for batch in cached { fetch.add(batch.clamped(to: range)) }
     }
     guard let range = fetch.missing.first else {
-      rebuildSegment(with: fetch.batches, &node)
+      rebuildSegment(after: fetch, &node)
       return nil
     }
     // If this node has compacted the start of the range since the scrub, postpone the repair. The
@@ -351,15 +383,25 @@ struct Repairer: ~Copyable {
         node.send(.repair(request), to: peer)
         return nil
       }
-      if let request = handleUnavailableEntries(range, fetch, &node) { return request }
+      if !fetch.hasSkipped,
+        let request = handleUnavailableEntries(fetch.corruptOnPeers ?? range, fetch, &node)
+      {
+        return request
+      }
+      if let lost = fetch.corruptOnPeers {
+        fetch.skip(through: lost.upperBound)
+        return continueFetch(fetch, &node)
+      }
     }
-    postponeRepair(&node)
+    rebuildSegment(after: fetch, &node)
     return nil
   }
 
-  private mutating func rebuildSegment(with batches: [StoredBatch], _ node: inout NodeState) {
+  private mutating func rebuildSegment(after fetch: RepairFetch, _ node: inout NodeState) {
     guard let suspect = segments.current,
-      let job = node.engine.makeRebuildingScrub(suspect.segment, with: batches)
+      !fetch.batches.isEmpty || fetch.missing.isEmpty && !fetch.hasSkipped,
+      let job = node.engine.makeRebuildingScrub(
+        suspect.segment, with: suspect.fetched + fetch.batches)
     else { return postponeRepair(&node) }
     segments.advance(to: .rebuilding)
     node.effects.append(.scrubSegment(suspect.segment, job))
@@ -428,12 +470,14 @@ struct Repairer: ~Copyable {
       guard let leader = core.leaderHint, sources.contains(leader) else { return nil }
       return .loseEntry(index, compactedBy: sources, nil)
     }
-    // If no other voter can take over, halt once all peers have replied that they compacted the
-    // entry. Until then, a retry may still obtain the entry.
+    // The only voter halts once all peers have replied that they compacted the entry. Otherwise a
+    // retry may still obtain the entry, or find a voter that responds again.
     let reason = HaltReason.corrupt(
-      "entry \(index) is corrupt and has not been applied, and no other voter is available to "
+      "entry \(index) is corrupt and has not been applied, and there is no other voter to "
         + "become leader and send a snapshot")
-    let isFinal = fetch.compactedIndexByPeer.count == peers(core).count
+    let isFinal =
+      fetch.compactedIndexByPeer.count == peers(core).count
+      && !peers(core).contains(where: core.status.configuration.configuration.isVoter)
     return .loseEntry(index, compactedBy: sources, isFinal ? reason : nil)
   }
 
@@ -479,7 +523,7 @@ struct Repairer: ~Copyable {
     _ reply: RepairReply, _ envelope: Envelope, from incarnation: UID, in fetch: inout RepairFetch,
     _ core: borrowing RaftCore
   ) -> Event? {
-    fetch.recordFailure(of: envelope.from)
+    fetch.recordFailure(of: envelope.from, reply)
     guard reply.compacted < reply.first else {
       fetch.recordCompaction(by: envelope.from, through: reply.compacted)
       return nil
@@ -503,7 +547,7 @@ struct Repairer: ~Copyable {
     let (first, last) = (request.first, min(request.last, node.engine.writtenIndex))
     guard first > 0 else { return ConfigurationRepair.sendInitialConfiguration(to: peer, &node) }
     guard first >= node.engine.firstIndex, last >= first,
-      let source = node.entries(from: first, through: last, bytesMax: Self.readBytesMax)
+      let source = entries(from: first, through: last, bytesMax: Self.readBytesMax, node)
     else { return sendReply(first, with: [], to: peer, &node) }
     switch source {
     case .memory(let batches): sendReply(first, with: batches, to: peer, &node)
@@ -524,10 +568,12 @@ struct Repairer: ~Copyable {
       return result
     }
     guard let outgoing else { return }
+    let corrupt = segments.suspects.lazy.flatMap { $0.missing ?? [] }.first { $0.contains(first) }
     let reply = RepairReply(
       first: first, compacted: max(node.engine.firstIndex, node.core.terms.firstIndex) - 1,
       term: node.core.terms.term(at: first) ?? 0,
-      mayHaveLostEntries: node.core.lossRecord != nil || node.core.roleKind == .halted)
+      mayHaveLostEntries: node.core.lossRecord != nil || node.core.roleKind == .halted,
+      corruptThrough: corrupt?.upperBound ?? 0)
     node.send(.repairReply(reply), outgoing, to: peer)
   }
 }

@@ -7,9 +7,12 @@ import Raft
 /// A segment is queued after a failed read, on request, and once per scrub cycle. The periodic
 /// scrub finds corruption in data that is otherwise never read.
 ///
-/// Invariant: only one segment is scrubbed or repaired at a time. The entries fetched for a repair
-/// therefore occupy at most one segment's worth of memory.
+/// Invariant: only one segment is scrubbed or repaired at a time. Fetched entries therefore occupy
+/// at most three segments' worth of memory, or one and `fetchedBytesMax`.
 struct SegmentScrubber: ~Copyable {
+  /// The limit for the fetched entries of the segments that cannot be rebuilt yet.
+  private static let fetchedBytesMax = 64 << 20
+
   /// The queued segments. If a segment is being processed, it is the first element.
   private(set) var suspects: [SuspectSegment] = []
   /// The period in which every segment is scrubbed once, or `nil` to disable periodic scrubs.
@@ -48,6 +51,17 @@ struct SegmentScrubber: ~Copyable {
     guard let previous = current else { return nil }
     suspects[0].missing = missing
     return previous.missing == nil ? suspects[0] : nil
+  }
+
+  /// Keeps the entries that peers have supplied for the current segment. Beyond the limit, the other
+  /// segments lose theirs until their next attempt, except for the one that is `needed`.
+  mutating func keep(_ fetched: [StoredBatch], needed: UID?) {
+    suspects[0].fetched = fetched
+    let bytes = suspects.lazy.flatMap(\.fetched).reduce(0) { $0 + $1.batch.bytes.count }
+    guard bytes > Self.fetchedBytesMax else { return }
+    for i in suspects.indices.dropFirst() where suspects[i].segment != needed {
+      suspects[i].fetched = []
+    }
   }
 
   /// Queues a segment for a scrub, unless it is already queued.
@@ -178,6 +192,9 @@ struct SuspectSegment {
   var stage = Stage.waiting(until: nil)
   /// The unreadable entries, or `nil` if the segment has not been reported as corrupt.
   var missing: [ClosedRange<LogIndex>]?
+  /// The available entries of the unreadable batches, in index order. Those that are also `missing`
+  /// are the committed part of an incomplete batch.
+  var fetched: [StoredBatch] = []
   /// Whether an attempt to scrub or repair the segment has failed or timed out.
   var wasAttempted = false
   /// Whether a scrub has been requested since this one began, which may have missed newer damage.
@@ -210,6 +227,12 @@ struct RepairFetch {
   /// The ranges that have not been fetched yet.
   private(set) var missing: [ClosedRange<LogIndex>]
   private(set) var batches: [StoredBatch] = []
+  /// Whether the fetch has passed over entries that no peer supplied.
+  private(set) var hasSkipped = false
+  /// The earliest end of a peer's corrupt entries that include the first missing one.
+  private var corruptThrough: LogIndex?
+  /// The peers that did not answer for skipped entries. Each would cost another timeout.
+  private var silentPeers: Set<NodeID> = []
   /// The peers that were sent a request for the first missing range, in order.
   private(set) var queriedPeers: [NodeID] = []
   /// The term in which each peer replied that it lacks the first missing entry, keyed by
@@ -242,7 +265,7 @@ struct RepairFetch {
     if let peer = preferredPeer, members.contains(peer), !queriedPeers.contains(peer) {
       return peer
     }
-    return members.first { !queriedPeers.contains($0) }
+    return members.first { !queriedPeers.contains($0) && !silentPeers.contains($0) }
   }
 
   mutating func recordRequest(_ peer: NodeID, deadline: Duration) {
@@ -253,15 +276,39 @@ struct RepairFetch {
   /// Adds a batch that starts at the first missing index.
   mutating func add(_ batch: StoredBatch, from peer: NodeID? = nil) {
     batches.append(batch)
-    let range = missing.removeFirst()
-    if batch.indices.upperBound < range.upperBound {
-      missing.insert(batch.indices.upperBound + 1...range.upperBound, at: 0)
-    }
     preferredPeer = peer ?? preferredPeer
-    (queriedPeers, failedPeers, absenceTerms, compactedIndexByPeer) = ([], [], [:], [:])
+    advance(past: batch.indices.upperBound)
   }
 
-  mutating func recordFailure(of peer: NodeID) { failedPeers.insert(peer) }
+  /// The first missing entries that are also corrupt on the peers, if any of them has said so.
+  ///
+  /// A peer may have some entries of a corrupt batch, so each partial batch gets its own request.
+  var corruptOnPeers: ClosedRange<LogIndex>? {
+    guard let range = missing.first, let corruptThrough else { return nil }
+    let batch = partial.first { $0.upperBound >= range.lowerBound }
+    let limit = batch.map { $0.contains(range.lowerBound) ? $0.upperBound : $0.lowerBound - 1 }
+    return range.lowerBound...min(range.upperBound, corruptThrough, limit ?? .max)
+  }
+
+  /// Gives up the first missing entries, through `last`, for this attempt.
+  mutating func skip(through last: LogIndex) {
+    hasSkipped = true
+    silentPeers.formUnion(Set(queriedPeers).subtracting(failedPeers))
+    advance(past: last)
+  }
+
+  private mutating func advance(past last: LogIndex) {
+    let range = missing.removeFirst()
+    if last < range.upperBound { missing.insert(last + 1...range.upperBound, at: 0) }
+    (queriedPeers, failedPeers, absenceTerms, compactedIndexByPeer) = ([], [], [:], [:])
+    corruptThrough = nil
+  }
+
+  mutating func recordFailure(of peer: NodeID, _ reply: RepairReply) {
+    failedPeers.insert(peer)
+    guard reply.corruptThrough >= reply.first else { return }
+    corruptThrough = min(corruptThrough ?? .max, reply.corruptThrough)
+  }
 
   mutating func recordCompaction(by peer: NodeID, through index: LogIndex) {
     compactedIndexByPeer[peer] = index

@@ -45,7 +45,7 @@ package struct Hello: Hashable, Sendable {
   /// but members can still find it in the configuration.
   private static let addressBytesMax = 512
   /// The protocol versions that this build supports.
-  package static let supportedVersions: ClosedRange<UInt16> = 10...10
+  package static let supportedVersions: ClosedRange<UInt16> = 11...11
 
   package var versions: ClosedRange<UInt16>
   package var identity: PeerIdentity

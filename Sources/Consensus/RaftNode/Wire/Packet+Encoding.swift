@@ -118,6 +118,7 @@ extension ByteWriter {
       u64(reply.compacted)
       u64(reply.term)
       u8(reply.mayHaveLostEntries ? 1 : 0)
+      u64(reply.corruptThrough)
       return .repairReply
     case .runtime(let contents):
       bytes(contents.span)

@@ -34,21 +34,21 @@ extension LogEngine {
 
   // MARK: Scrubbing
 
-  /// Returns a scrub that verifies a segment.
+  /// Returns a scrub that verifies a segment. Entries in `peerBatches` do not count as missing.
   ///
   /// Returns `nil` if the segment:
   /// - is active, and has unsynced writes or is already known to be corrupt;
   /// - has ended, and is waiting to be sealed or contains no live entries; or
   /// - is no longer part of the log.
-  package func makeScrub(of uid: UID) -> SegmentScrub? {
+  package func makeScrub(of uid: UID, with peerBatches: [StoredBatch] = []) -> SegmentScrub? {
     guard let (record, end, first) = scrubBounds(of: uid) else { return nil }
-    return SegmentScrub(record, group: group, end: end, first: first)
+    return SegmentScrub(record, group: group, end: end, first: first, peerBatches: peerBatches)
   }
 
   /// Returns a scrub that verifies a segment and, if it is corrupt, tries to rebuild it. Entries
   /// that cannot be read locally are taken from `peerBatches`.
   ///
-  /// Returns `nil` for the active segment and in the same cases as `makeScrub(of:)`.
+  /// Returns `nil` for the active segment and in the same cases as `makeScrub(of:with:)`.
   package mutating func makeRebuildingScrub(_ uid: UID, with peerBatches: [StoredBatch])
     -> SegmentScrub?
   {

@@ -8,8 +8,10 @@ package enum SegmentHealth: Sendable {
   /// The segment passed all checks.
   case intact
   /// The segment is corrupt. `missing` lists the entries of the unreadable batches, if any, and
-  /// `partial` describes the batches among them whose entry table is intact.
-  case corrupt(SegmentFault, missing: [ClosedRange<LogIndex>], partial: [PartialBatch] = [])
+  /// `partial` describes the batches among them whose entry table is intact. `fetched` has the
+  /// entries of the unreadable batches that are intact or came from peers.
+  case corrupt(
+    SegmentFault, missing: [ClosedRange<LogIndex>], partial: [PartialBatch], fetched: [StoredBatch])
   /// The segment is corrupt, and a complete replacement was built.
   case rebuilt(RebuiltSegment)
 }
@@ -17,7 +19,7 @@ package enum SegmentHealth: Sendable {
 /// A corrupt batch whose entries can be verified and repaired individually.
 package struct PartialBatch: Sendable {
   package let indices: ClosedRange<LogIndex>
-  /// The entries that pass their own checksums and need not be fetched.
+  /// The entries that pass their own checksums or have been fetched.
   package let intact: RangeSet<LogIndex>
 }
 
@@ -57,7 +59,7 @@ package struct SegmentScrub: Sendable {
     terms.append(TermRuns(end.termRuns), through: end.index)
     self.terms = terms
     self.replacementHeader = replacementHeader
-    self.peerBatches = peerBatches
+    self.peerBatches = peerBatches.sorted { $0.indices.lowerBound < $1.indices.lowerBound }
   }
 
   /// The number of bytes to scan.
@@ -143,23 +145,26 @@ package struct SegmentScrub: Sendable {
     let batches = scan?.readableBatches ?? []
     let corruptBatches = corruptBatches(file, scan)
     var missing: [ClosedRange<LogIndex>] = []
-    var partial: [PartialBatch] = []
+    var (partial, fetched) = ([PartialBatch](), [StoredBatch]())
     var next = first
     while next <= end.index {
       var found = localBatch(next, file, batches)
       var last = next
+      let isLocal = found != nil
       if found == nil,
         let corrupt = corruptBatches.lazy.compactMap({ [next] in
           terms.entries(of: $0, from: next, through: end.index)
         }).first
       {
-        let intact = corrupt.batch.intactEntries(in: corrupt.indices)
-        found = reassemble(corrupt, intact: intact)
+        let runs = reassemble(corrupt)
         last = corrupt.indices.upperBound
-        if found == nil {
+        if runs.first?.indices == corrupt.indices {
+          found = runs.first
+        } else {
+          fetched += runs
           partial.append(
-            PartialBatch(
-              indices: corrupt.indices, intact: RangeSet(intact.map { $0.index..<$0.index + 1 })))
+            PartialBatch(indices: corrupt.indices, intact: RangeSet(runs.map { Range($0.indices) }))
+          )
         }
       } else if found == nil {
         found = peerBatch(next)
@@ -170,6 +175,7 @@ package struct SegmentScrub: Sendable {
         next = last + 1
         continue
       }
+      if !isLocal { fetched.append(stored) }
       // The segment cannot be rebuilt with a gap. Continue only to list the missing entries.
       if !missing.isEmpty { copy = nil }
       do throws(FormatError) {
@@ -180,7 +186,7 @@ package struct SegmentScrub: Sendable {
       next = stored.indices.upperBound + 1
     }
     guard missing.isEmpty, let copy else {
-      return .corrupt(fault, missing: missing, partial: partial)
+      return .corrupt(fault, missing: missing, partial: partial, fetched: fetched)
     }
     return .rebuilt(copy.sealed())
   }
@@ -206,14 +212,15 @@ package struct SegmentScrub: Sendable {
     return terms.entries(of: peerBatches[i].batch, from: index, through: last)
   }
 
-  /// Combines the intact entries of a corrupt batch with entries from peers. The result is one
-  /// batch, so that a proposal is still replicated atomically.
+  /// Combines the intact entries of a corrupt batch with those from peers that match its entry
+  /// table, and returns one batch for each run of consecutive entries.
   ///
-  /// Returns `nil` if an entry is unavailable or its checksum differs from the local entry table.
-  private func reassemble(_ corrupt: StoredBatch, intact: [Entry]) -> StoredBatch? {
-    guard let rows = try? corrupt.batch.rows() else { return nil }
+  /// Only a run of all entries may replace the batch, so that a proposal is replicated atomically.
+  private func reassemble(_ corrupt: StoredBatch) -> [StoredBatch] {
+    guard let rows = try? corrupt.batch.rows() else { return [] }
+    let intact = corrupt.batch.intactEntries(in: corrupt.indices)
     var available = Dictionary(uniqueKeysWithValues: intact.map { ($0.index, $0) })
-    var entries: [Entry] = []
+    var runs: [[Entry]] = []
     for index in corrupt.indices {
       if available[index] == nil, let fetched = peerBatch(index) {
         for entry in fetched.batch.intactEntries(in: fetched.indices) {
@@ -223,13 +230,16 @@ package struct SegmentScrub: Sendable {
       let row = rows[Int(index - corrupt.batch.header.firstIndex)]
       guard let entry = available[index], entry.checksum == row.checksum,
         entry.payload.count == row.length
-      else { return nil }
-      entries.append(entry)
+      else { continue }
+      if runs.last?.last?.index != index - 1 { runs.append([]) }
+      runs[runs.count - 1].append(entry)
     }
-    let batch = try? Batch(
-      encoding: entries, group: header.group,
-      compression: corrupt.batch.header.codec == .none ? .none : .automatic)
-    return batch.map { StoredBatch($0, corrupt.indices) }
+    return runs.compactMap { entries in
+      let batch = try? Batch(
+        encoding: entries, group: header.group,
+        compression: corrupt.batch.header.codec == .none ? .none : .automatic)
+      return batch.map { StoredBatch($0, $0.header.indices) }
+    }
   }
 
   /// Returns the corrupt batches whose headers and entry tables are valid.

@@ -21,8 +21,8 @@ extension Cluster {
   enum DamageScope {
     /// Any damage to any files.
     case files
-    /// A bit flip in the payload of one entry.
-    case entry(LogIndex)
+    /// A bit flip in the payload of each of these entries.
+    case entries([LogIndex])
   }
 
   // MARK: Injection
@@ -37,13 +37,19 @@ extension Cluster {
     switch bits % 8 {
     case 0: victims = members.map { ($0, .files) }
     case 1: victims = members.filter { bits >> (32 + $0.id) & 1 == 0 }.map { ($0, .files) }
+    case 2 where mayDamageQuorum && bits >> 48 % 2 == 0:
+      // One entry is beyond repair, and each member loses another that its peers still have.
+      let last = oracle.commit
+      victims = members.map {
+        ($0, .entries(Set([bits >> 32 % 24, $0.id * 3]).map { last - min(last, $0) }.sorted()))
+      }
     case 2:
       // Adjacent entries are often in the same batch.
       let last = oracle.commit - min(oracle.commit, bits >> 32 % 8)
-      victims = members.map { ($0, .entry(last - min(last, $0.id % (2 + bits >> 40 % 3)))) }
+      victims = members.map { ($0, .entries([last - min(last, $0.id % (2 + bits >> 40 % 3))])) }
     case 3:
       let holders = members.filter { $0.observation.durable > oracle.commit }
-      victims = holders.map { ($0, .entry(oracle.commit + 1)) }
+      victims = holders.map { ($0, .entries([oracle.commit + 1])) }
     case 4: victims = [(leader ?? member, .files)]
     case 5 where mayDamageQuorum: return blackout(weakDirectory: false, withGarbage: true)
     default: victims = [(member, .files)]
@@ -76,7 +82,7 @@ extension Cluster {
         switch scope {
         case .files:
           target.randomDamage(earlier: random.pick(from: member.earlierDisks), using: &random)
-        case .entry(let index): target.damage(toEntry: index, using: &random)
+        case .entries(let indices): target.damage(toEntries: indices, using: &random)
         }
       guard !changes.isEmpty, let damage = target.assess(changes),
         !(damage.hasAmbiguousTail && member.wasSoleVoter)
@@ -254,6 +260,40 @@ extension Cluster {
     oracle.recordViolation(
       "node \(member.id) is still corrupt after a scrub: \(corruption(member) ?? "")"
         + member.damageSummary)
+  }
+
+  /// Checks that a member can read every committed entry that a peer can read, even if its segment
+  /// has another one that is beyond repair.
+  func checkLostEntriesBlockNoOthers() {
+    var running: [SimulatedMember] {
+      members.filter { $0.isUp && !$0.isHalted && $0.permanentFault == nil }
+    }
+    func canRead(_ entry: LogPosition, on member: SimulatedMember) -> Bool {
+      let source = member.node.entries(from: entry.index, through: entry.index, bytesMax: 1)
+      return (try? source?.read(bytesMax: 1, in: member.disk.afterPowerLoss())) != nil
+    }
+    func firstBlocked() -> String? {
+      for member in running {
+        let peers = availableMembers(of: member.configuration).filter { peer in
+          running.contains { $0 === peer } && peer.configuration == member.configuration
+        }
+        guard peers.contains(where: { $0 === member }) else { continue }
+        let blocked = member.damage?.destroyedEntries.filter { entry in
+          entry.index <= member.node.status.commit && member.durableLog.stores(entry)
+            && !canRead(entry, on: member)
+            && peers.contains { $0.durableLog.stores(entry) && canRead(entry, on: $0) }
+        }
+        guard let index = blocked?.map(\.index).min() else { continue }
+        return "node \(member.id) cannot read entry \(index), but a peer can\(member.damageSummary)"
+      }
+      return nil
+    }
+    guard oracle.violation == nil, firstBlocked() != nil else { return }
+    for member in running { step(member, .scrub) }
+    for round in 0..<11 where firstBlocked() != nil {
+      advance(to: time + 100_000_000 << UInt64(round), stepsMax: .max)
+    }
+    if !needsOperator, let blocked = firstBlocked() { oracle.recordViolation(blocked) }
   }
 }
 

@@ -40,13 +40,15 @@ extension Cluster {
       advance(to: time + 1_000_000_000, stepsMax: .max)
       guard oracle.violation == nil else { return }
       if hasConverged(leader, through: targetIndex) {
-        checkScrubRepairsDamage(in: leader.configuration)
-        return checkRetainedEntriesAreReadable(in: leader.configuration)
+        let configuration = leader.configuration
+        checkScrubRepairsDamage(in: configuration)
+        checkLostEntriesBlockNoOthers()
+        return checkRetainedEntriesAreReadable(in: configuration)
       }
     }
     if isBlockedByDataLoss {
       report.tally(.blockedByDataLoss)
-      return
+      return checkLostEntriesBlockNoOthers()
     }
     oracle.recordViolation(
       "cluster did not converge within the 3-minute liveness phase: \(summary)")

@@ -64,15 +64,17 @@ struct DamageTarget {
     return changes
   }
 
-  /// Returns damage that flips a bit in the payload of an entry, if the directory has the entry.
-  func damage(toEntry index: LogIndex, using random: inout SplitMix64) -> [DiskDamage] {
-    guard let record = manifest.segments.last(where: { $0.firstIndex <= index }),
-      let contents = state.syncedContents(of: record.fileName),
-      let entry = StoredFrame.all(in: contents, salt: record.salt).flatMap(\.entries)
-        .last(where: { $0.position.index == index }),
-      let offset = random.pick(from: Array(entry.payload))
+  /// Returns damage that flips a bit in the payload of each entry that is in the last one's segment.
+  func damage(toEntries indices: [LogIndex], using random: inout SplitMix64) -> [DiskDamage] {
+    guard let record = manifest.segments.last(where: { $0.firstIndex <= indices.last ?? 0 }),
+      let contents = state.syncedContents(of: record.fileName)
     else { return [] }
-    return [DiskDamage(flippingByteAt: offset, of: record.fileName, contents: contents)]
+    let entries = StoredFrame.all(in: contents, salt: record.salt).flatMap(\.entries)
+    let offsets = indices.compactMap { index in
+      entries.last { $0.position.index == index }.flatMap { random.pick(from: Array($0.payload)) }
+    }
+    guard !offsets.isEmpty else { return [] }
+    return [DiskDamage(flippingBytesAt: offsets, of: record.fileName, contents: contents)]
   }
 
   /// Returns whether the simulator may inject `change`. Any change is allowed on a stopped node.
