@@ -24,6 +24,30 @@ import Testing
     for node in cluster.nodes { #expect(try cluster.read(on: node) { $0.value } == 2 * nodes) }
   }
 
+  @Test func jsonSnapshotOmitsLaterCommands() throws {
+    final class Account: Codable, Sendable {
+      let balance = Atomic(0)
+      init() {}
+      init(from decoder: any Decoder) throws {
+        balance.store(try Int(from: decoder), ordering: .relaxed)
+      }
+      func encode(to encoder: any Encoder) throws {
+        try balance.load(ordering: .relaxed).encode(to: encoder)
+      }
+    }
+    struct Bank: StateMachine, Codable {
+      var account = Account()
+      func apply(_ amount: Int, context: CommandContext) {
+        account.balance.add(amount, ordering: .relaxed)
+      }
+    }
+    let bank = Bank()
+    let capture = try bank.snapshot()
+    bank.account.balance.add(1, ordering: .relaxed)
+    #expect(try StateWriter.bytes(of: capture).text == #"{"account":0}"#)
+    #expect(try StateWriter.bytes(of: bank.backgroundSnapshot()).text == #"{"account":1}"#)
+  }
+
   @Test(arguments: 1...20 as ClosedRange<UInt64>)
   func acknowledgedWritesSurviveLeaderCrashes(_ seed: UInt64) throws {
     let cluster = try makeCluster(seed: seed)

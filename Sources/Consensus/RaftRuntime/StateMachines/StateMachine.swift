@@ -148,12 +148,23 @@ extension StateMachine {
 }
 
 extension StateMachine where Self: Codable & Sendable {
-  /// Copies the state, which must have value semantics, and encodes it as JSON in the background.
-  /// A class is encoded immediately instead, and no commands are applied in the meantime.
+  /// Encodes the state as JSON at once, because a copy could share objects with the live state.
+  /// Commands wait in the meantime; see `backgroundSnapshot()`.
   public func snapshot() throws -> StateCapture {
     let codec = LogCodec.json(Self.self)
-    let json = Self.self is AnyClass ? try codec.encode(self) : nil
-    return { [self] in try $0.write(codec.requireDecodable(json ?? codec.encode(self))) }
+    let json = Result { try codec.encode(self) }
+    return { try $0.write(codec.requireDecodable(json.get())) }
+  }
+
+  /// Copies the state, and encodes it as JSON while later commands are applied.
+  ///
+  ///     func snapshot() -> StateCapture { backgroundSnapshot() }
+  ///
+  /// The state must have value semantics throughout. If commands change an object that the copy
+  /// refers to, the snapshot includes their effects, and a restart applies them again.
+  public func backgroundSnapshot() -> StateCapture {
+    let codec = LogCodec.json(Self.self)
+    return { [self] in try $0.write(codec.requireDecodable(codec.encode(self))) }
   }
 
   /// Decodes the state from JSON. A missing or unknown field is an error, except for the extra
