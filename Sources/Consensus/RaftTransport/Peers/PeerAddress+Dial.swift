@@ -20,8 +20,10 @@ extension PeerAddress {
       .channelOption(TCPKeepalive.idle, value: TCPKeepalive.probeSeconds)
       .channelOption(TCPKeepalive.interval, value: TCPKeepalive.probeSeconds)
       .channelInitializer { channel in
-        channel.eventLoop.makeCompletedFuture { try tls?.addClientHandler(channel, host: host) }
-          .flatMap { initializer(channel) }
+        channel.eventLoop.makeCompletedFuture {
+          try channel.closeOnExec()
+          try tls?.addClientHandler(channel, host: host)
+        }.flatMap { initializer(channel) }
       }
       .connect(toAnyOf: addresses, host: host, port: port, timeout: Self.connectTimeout, on: loop)
   }

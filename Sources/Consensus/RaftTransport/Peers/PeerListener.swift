@@ -54,6 +54,7 @@ package final class PeerListener: @unchecked Sendable {
       .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
       .serverChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture {
+          try channel.closeOnExec()
           try shared?.register(channel)
           try channel.pipeline.syncOperations.addHandler(AcceptBackoffHandler())
           try policy?.apply(to: channel, .peer)
@@ -66,6 +67,7 @@ package final class PeerListener: @unchecked Sendable {
       .childChannelOption(TCPKeepalive.interval, value: TCPKeepalive.probeSeconds)
       .childChannelInitializer { channel in
         channel.eventLoop.makeCompletedFuture {
+          try channel.closeOnExec()
           try shared?.register(channel)
           try self.accept(channel)
         }
