@@ -65,6 +65,8 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=141002700", "--small-disks")
     # The quorum needs a follower that has no room for an outdated snapshot.
     simulate("runtime", "--seed=160000177", "--small-disks")
+    # A deletion was rejected while the quorum had to count on a smaller member.
+    simulate("runtime", "--seed=163009795", "--small-disks")
 
 
 def test_backups(seeds):

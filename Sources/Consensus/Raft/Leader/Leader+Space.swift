@@ -53,7 +53,11 @@ extension Leader {
     // A follower that is out of space must not cost the leader the space for its cleaner.
     case .lastResort: return own == .wait ? .reclaimingSpace : nil
     case .wait: return .reclaimingSpace
-    case .full: return .noSpace
+    case .full:
+      // For a deletion, a follower without space counts as down, so it waits for the silent members.
+      let others = quorum.voteResult { admission(of: $0).map { $0 > .full } }
+      let waits = proposal.spaceUse == .deletion && own >= .wait && others == .pending
+      return waits ? .leaderNotReady : .noSpace
     case .tooLarge(let limit): return .tooLargeForDisk(bytes: proposal.bytes, limit: limit)
     }
   }
