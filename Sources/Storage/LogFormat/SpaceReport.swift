@@ -62,7 +62,8 @@ public struct SpaceReport: Hashable, Sendable {
   /// How many times new data counts: once under a quota, twice for two snapshots on a disk, and three
   /// times if its entry also stays until the cleaner has moved the earlier records.
   package var copies = 1
-  /// The last entry whose effect on the state the report includes.
+  /// The last entry whose effect on the state the report includes, or the end of the log if a lost
+  /// entry keeps the member from applying any more.
   package var applied: LogIndex = 0
   /// Whether the state machine has yet to report its live data. It is sent as an `applied` of 0.
   package var isProvisional = false

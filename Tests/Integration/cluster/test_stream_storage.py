@@ -302,6 +302,61 @@ def test_record_that_is_corrupt_on_all_nodes_blocks_no_other_repair(cluster, fau
 
 
 @pytest.mark.slow
+def test_lost_record_blocks_no_repair_in_its_batch(cluster):
+    node = cluster.start("--scrub-every", "off").leader()
+    for n in range(1, 1000):
+        cluster.retry_on_election(lambda n=n: node.call("XADD", "s", n, "v", body("s", n)[:4000]))
+
+    def is_repacked(member):
+        with contextlib.suppress(FileNotFoundError):
+            content = b"".join(file.read_bytes() for file in member.log.segments())
+            return 0 < content.find(b"<s:8>") - content.find(b"<s:5>") < 3 * 4096
+
+    cluster.wait_until(lambda: all(map(is_repacked, cluster)), "the records share a batch")
+    for member in cluster:
+        member.call("RAFT", "SNAPSHOT")
+    for member in cluster:
+        member.kill()
+    for member in cluster:
+        corrupt(member, "s", 5)
+    corrupt(cluster[1], "s", 6)
+    for member in cluster:
+        member.start()
+
+    def fetch():
+        with client(cluster[1]) as connection, contextlib.suppress(redis.RedisError):
+            return connection.xrange("s", 6, 6)
+
+    assert cluster.wait_until(fetch, "the record is fetched")[0][1][b"v"] == body("s", 6)[:4000]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("key", ["s", "key"])
+def test_only_node_that_applied_a_lost_entry_restores_the_others(cluster, key):
+    node = cluster.start("--scrub-every", "off").leader()
+    append(node, "s", 9, batch=1)
+    cluster.retry_on_election(lambda: node.call("SET", "key", body("key", 5)))
+    cluster.converge()
+    cluster[1].call("RAFT", "SNAPSHOT")
+    for member in cluster:
+        member.kill()
+    for member in cluster:
+        corrupt(member, key, 5)
+    cluster[2].start()
+    cluster[3].start()
+    cluster.wait_until(lambda: cluster[2].try_call("RAFT", "LEADER"), "a blocked node leads")
+    cluster[1].start()
+    cluster.wait_until(lambda: cluster[1].try_call("SET", "other", 1), "writes resume")
+    if key == "s":
+        cluster[1].call("XDEL", "s", 5)
+    cluster.wait_until(
+        lambda: all(member.try_call("STRLEN", "key") for member in cluster), "all have the state"
+    )
+    for member in cluster:
+        check(member, "s", [n for n in range(1, 10) if (key, n) != ("s", 5)])
+
+
+@pytest.mark.slow
 def test_sole_voter_drops_a_corrupt_record_once_it_is_deleted(cluster):
     node = cluster.start("--scrub-every", "off", size=1)[1]
     append(node, "s", 9, batch=1)

@@ -436,9 +436,11 @@ import Testing
       Issue.record("expected a repair reply")
       return
     }
-    #expect(reply == RepairReply(first: 3, compacted: 0, term: 1))
+    let applied = fixture.node.status.applied
+    #expect(reply == RepairReply(first: 3, compacted: 0, term: 1, applied: applied))
     fixture.deliver(.repair(RepairRequest(first: 21, last: 25)), from: peer, term: 1)
-    #expect(fixture.sent.last == .repairReply(RepairReply(first: 21, compacted: 0)))
+    #expect(
+      fixture.sent.last == .repairReply(RepairReply(first: 21, compacted: 0, applied: applied)))
   }
 
   /// A node serves repair requests from a leader that is no longer in its configuration. That
@@ -462,6 +464,7 @@ import Testing
     let isSoleMember = fixture.node.isSoleMember
     #expect(!isSoleMember)
     fixture.deliver(.repair(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
-    #expect(fixture.sent.last == .repairReply(RepairReply(first: 3, compacted: 0, term: 1)))
+    let reply = RepairReply(first: 3, compacted: 0, term: 1, applied: fixture.node.status.applied)
+    #expect(fixture.sent.last == .repairReply(reply))
   }
 }

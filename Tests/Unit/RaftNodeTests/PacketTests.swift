@@ -83,7 +83,7 @@ import Testing
       .chunkReply(FileChunkReply(uid: snapshot.uid, received: 77, epoch: epoch)),
       .timeoutNow, .read(ReadRequest(id: id, boot: boot)),
       .repair(RepairRequest(first: 3, last: 1 << 40)),
-      .repairReply(RepairReply(first: 3, compacted: 70, corruptThrough: 9)),
+      .repairReply(RepairReply(first: 3, compacted: 70, corruptThrough: 9, applied: 80)),
       .runtime(Bytes("contents")),
       .readReply(ReadReply(id: id, boot: boot, index: 5)),
       .readReply(ReadReply(id: id, boot: boot, index: nil)),

@@ -337,9 +337,8 @@ struct ServerState: ~Copyable {
   /// The node reports its space again before the applied entries can have changed it by much.
   var currentSpace: SpaceReport {
     var report = space
-    if !exchange(&report.isProvisional, with: false) {
-      report.applied = min(log.applied, log.last.index)
-    }
+    let applied = exchange(&report.isProvisional, with: false) ? 0 : log.applied
+    report.applied = min(max(applied, report.applied), log.last.index)
     return report
   }
 

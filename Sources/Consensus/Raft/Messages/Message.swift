@@ -390,13 +390,15 @@ public struct RepairReply: Hashable, Sendable {
   public var mayHaveLostEntries: Bool
   /// The end of the sender's corrupt entries from `first` on, or 0 if it knows of none.
   public var corruptThrough: LogIndex
+  /// The last entry that the sender has applied.
+  public var applied: LogIndex
 
   /// Creates a reply to the request that starts at `first`.
   public init(
     first: LogIndex, compacted: LogIndex, term: Term = 0, mayHaveLostEntries: Bool = false,
-    corruptThrough: LogIndex = 0
+    corruptThrough: LogIndex = 0, applied: LogIndex = 0
   ) {
-    self.corruptThrough = corruptThrough
+    (self.corruptThrough, self.applied) = (corruptThrough, applied)
     self.first = first
     self.compacted = compacted
     self.term = term

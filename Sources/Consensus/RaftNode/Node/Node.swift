@@ -301,7 +301,7 @@ package struct Node: ~Copyable {
 
   /// Ends a step by advancing repairs, handling storage completions and starting new disk jobs.
   private mutating func finishStep() {
-    if space.bytesUntilCheck <= 0 { checkSpace() }
+    if isSpaceCheckDue { checkSpace() }
     if core.roleKind != .halted {
       if let event = repairer.advanceFiles(&state) { step(event) }
       if let request = repairer.advance(&state) { perform(request) }

@@ -412,13 +412,14 @@ struct Repairer: ~Copyable {
     _ range: ClosedRange<LogIndex>, _ fetch: RepairFetch, _ node: inout NodeState
   ) -> Request? {
     var request: Request?
+    let needed = max(range.lowerBound, node.applied + 1)
     if let compacted = fetch.compactedIndexByPeer.values.min() {
       let last = min(compacted, range.upperBound)
       if node.applied >= last { return compactCorruptEntries(through: last, &node) }
-      request = requestLeaderSnapshot(
-        for: max(range.lowerBound, node.applied + 1), fetch, node.core)
+      request = requestLeaderSnapshot(for: needed, fetch, node.core)
       if node.core.roleKind != .leader { return request }
-    } else if !fetch.failedPeers.isEmpty, fetch.failedPeers.isSuperset(of: peers(node.core)),
+    } else if !fetch.failedPeers.isEmpty,
+      Set(fetch.failedPeers.keys).isSuperset(of: peers(node.core)),
       node.applied >= range.upperBound
     {
       // No peer has an intact copy. A snapshot can replace the entries that are released.
@@ -429,6 +430,8 @@ struct Repairer: ~Copyable {
       {
         request = compactCorruptEntries(through: last, &node)
       }
+    } else if node.applied < range.upperBound, !successors(for: needed, fetch, node.core).isEmpty {
+      request = requestLeaderSnapshot(for: needed, fetch, node.core)
     }
     // The first attempts after a start often fail only because the peers are not connected yet.
     if let suspect = segments.current, suspect.timeout > SuspectSegment.timeoutMin * 2 {
@@ -456,7 +459,7 @@ struct Repairer: ~Copyable {
   }
 
   /// Requests the leader's snapshot to replace a corrupt entry that this node has not applied and
-  /// at least one peer has already compacted.
+  /// at least one peer has already compacted or applied.
   ///
   /// Nothing happens unless the entry is committed. A follower requests the snapshot only if the
   /// leader has replied that it compacted this entry. A leader cannot receive a snapshot, so it
@@ -478,7 +481,18 @@ struct Repairer: ~Copyable {
     let isFinal =
       fetch.compactedIndexByPeer.count == peers(core).count
       && !peers(core).contains(where: core.status.configuration.configuration.isVoter)
-    return .loseEntry(index, compactedBy: sources, isFinal ? reason : nil)
+    return .loseEntry(
+      index, compactedBy: sources.union(successors(for: index, fetch, core)), isFinal ? reason : nil
+    )
+  }
+
+  /// Returns the voters that have applied an entry, and can thus replace a leader that has lost it.
+  private func successors(for index: LogIndex, _ fetch: RepairFetch, _ core: borrowing RaftCore)
+    -> [NodeID]
+  {
+    guard core.roleKind == .leader else { return [] }
+    return fetch.failedPeers.filter { $0.value >= index }.keys
+      .filter(core.status.configuration.configuration.isVoter)
   }
 
   mutating func receive(
@@ -568,12 +582,12 @@ struct Repairer: ~Copyable {
       return result
     }
     guard let outgoing else { return }
-    let corrupt = segments.suspects.lazy.flatMap { $0.missing ?? [] }.first { $0.contains(first) }
     let reply = RepairReply(
       first: first, compacted: max(node.engine.firstIndex, node.core.terms.firstIndex) - 1,
       term: node.core.terms.term(at: first) ?? 0,
       mayHaveLostEntries: node.core.lossRecord != nil || node.core.roleKind == .halted,
-      corruptThrough: corrupt?.upperBound ?? 0)
+      corruptThrough: segments.suspects.compactMap { $0.endOfGap(at: first) }.first ?? 0,
+      applied: node.applied)
     node.send(.repairReply(reply), outgoing, to: peer)
   }
 }

@@ -212,6 +212,14 @@ struct SuspectSegment {
 
   func isMissing(_ index: LogIndex) -> Bool { missing?.contains { $0.contains(index) } ?? false }
 
+  /// Returns the last of the consecutive entries from `index` that cannot be served, if it is one.
+  func endOfGap(at index: LogIndex) -> LogIndex? {
+    guard let last = missing?.first(where: { $0.contains(index) })?.upperBound else { return nil }
+    let i = fetched.partitioningIndex { $0.indices.upperBound >= index }
+    let end = i < fetched.count ? min(last, fetched[i].indices.lowerBound - 1) : last
+    return end >= index ? end : nil
+  }
+
   var deadline: Duration? {
     switch stage {
     case .backingOff(let time): time
@@ -238,8 +246,9 @@ struct RepairFetch {
   /// The term in which each peer replied that it lacks the first missing entry, keyed by
   /// incarnation. Peers that may have lost entries are excluded.
   private(set) var absenceTerms: [UID: Term] = [:]
-  /// The queried peers that have replied without the first missing entry, for any reason.
-  private(set) var failedPeers: Set<NodeID> = []
+  /// The queried peers that have replied without the first missing entry, for any reason, with their
+  /// last applied index.
+  private(set) var failedPeers: [NodeID: LogIndex] = [:]
   /// The corrupt batches whose intact entries are taken from the local file.
   private let partial: [ClosedRange<LogIndex>]
   /// The queried peers that have compacted the entries, with their last compacted index.
@@ -293,19 +302,19 @@ struct RepairFetch {
   /// Gives up the first missing entries, through `last`, for this attempt.
   mutating func skip(through last: LogIndex) {
     hasSkipped = true
-    silentPeers.formUnion(Set(queriedPeers).subtracting(failedPeers))
+    silentPeers.formUnion(Set(queriedPeers).subtracting(failedPeers.keys))
     advance(past: last)
   }
 
   private mutating func advance(past last: LogIndex) {
     let range = missing.removeFirst()
     if last < range.upperBound { missing.insert(last + 1...range.upperBound, at: 0) }
-    (queriedPeers, failedPeers, absenceTerms, compactedIndexByPeer) = ([], [], [:], [:])
+    (queriedPeers, failedPeers, absenceTerms, compactedIndexByPeer) = ([], [:], [:], [:])
     corruptThrough = nil
   }
 
   mutating func recordFailure(of peer: NodeID, _ reply: RepairReply) {
-    failedPeers.insert(peer)
+    failedPeers[peer] = reply.applied
     guard reply.corruptThrough >= reply.first else { return }
     corruptThrough = min(corruptThrough ?? .max, reply.corruptThrough)
   }

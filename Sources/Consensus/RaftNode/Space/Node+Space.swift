@@ -108,6 +108,15 @@ extension Node {
     repairer.hasUnrepairedEntries(from: (snapshotIndex ?? 0) + 1, through: applied)
   }
 
+  private var isBlockedByLostEntry: Bool {
+    repairer.hasUnrepairedEntries(from: applied + 1, through: applied + 1)
+  }
+
+  var isSpaceCheckDue: Bool {
+    space.bytesUntilCheck <= 0
+      || core.roleKind != .halted && isBlockedByLostEntry != (space.report.applied > 0)
+  }
+
   var isDeletingFiles: Bool { engine.isFreeingSpace || state.snapshotLane.isRemovingFiles }
 
   /// Whether space may return without another entry.
@@ -302,6 +311,8 @@ extension Node {
   private mutating func reportSpace() {
     var report = budget.report.isLimited ? budget.report : SpaceReport()
     report.isProvisional = report.isLimited && needsStateReport
+    // Only the leader's cleaner may be able to unblock this node, so it must not wait for a report.
+    if isBlockedByLostEntry { report.applied = .max }
     if diskFull != nil || cannotWrite { report.freeBytes = min(report.freeBytes, 0) }
     if cannotWrite {
       (report.isFull, report.promisedBytes, report.unusedBytes) = (true, 0, -SpaceBudget.unlimited)

@@ -119,6 +119,7 @@ extension ByteWriter {
       u64(reply.term)
       u8(reply.mayHaveLostEntries ? 1 : 0)
       u64(reply.corruptThrough)
+      u64(reply.applied)
       return .repairReply
     case .runtime(let contents):
       bytes(contents.span)

@@ -240,7 +240,8 @@ struct PacketReader: ~Escapable {
   mutating func repairReply() throws(FormatError) -> RepairReply {
     RepairReply(
       first: try reader.counter(), compacted: try reader.counter(), term: try reader.counter(),
-      mayHaveLostEntries: try flag(), corruptThrough: try reader.counter())
+      mayHaveLostEntries: try flag(), corruptThrough: try reader.counter(),
+      applied: try reader.counter())
   }
 
   @_lifetime(self: copy self)

@@ -263,7 +263,7 @@ extension Cluster {
   }
 
   /// Checks that a member can read every committed entry that a peer can read, even if its segment
-  /// has another one that is beyond repair.
+  /// has another one that is beyond repair, and that a voter which has applied that one leads.
   func checkLostEntriesBlockNoOthers() {
     var running: [SimulatedMember] {
       members.filter { $0.isUp && !$0.isHalted && $0.permanentFault == nil }
@@ -278,6 +278,17 @@ extension Cluster {
           running.contains { $0 === peer } && peer.configuration == member.configuration
         }
         guard peers.contains(where: { $0 === member }) else { continue }
+        let next = member.node.status.applied + 1
+        if member === leader, next <= member.node.status.commit,
+          member.damage?.destroyedEntries.contains(where: { $0.index == next }) == true,
+          peers.contains(where: {
+            $0.configuration.isVoter($0.id) && $0.node.status.applied >= next
+              && $0.node.lossRecord == nil && $0.status.last == member.status.last
+          })
+        {
+          return
+            "leader \(member.id) cannot apply entry \(next), but a voter has\(member.damageSummary)"
+        }
         let blocked = member.damage?.destroyedEntries.filter { entry in
           entry.index <= member.node.status.commit && member.durableLog.stores(entry)
             && !canRead(entry, on: member)
