@@ -113,9 +113,13 @@ package struct RecordList: DeferredElements, IteratorProtocol {
 }
 
 extension Keyspace {
-  /// Returns the current location of a record, or `nil` if it has been deleted.
-  package func location(of id: StreamID, in source: RecordList.Source) -> RecordLocation? {
-    guard case .stream(let stream)? = storedItem(source.key)?.value, stream.serial == source.serial
+  /// Returns the current location of a record that was at `old`, or `nil` if it has been deleted or
+  /// its ID may have been reused.
+  package func location(of id: StreamID, in source: RecordList.Source, from old: RecordLocation)
+    -> RecordLocation?
+  {
+    guard case .stream(let stream)? = storedItem(source.key)?.value, stream.serial == source.serial,
+      stream.rewindIndex < old.index
     else { return nil }
     var cursor = RecordIndex.Cursor()
     return stream.records.location(of: id, &cursor)

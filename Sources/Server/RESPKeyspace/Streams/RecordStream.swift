@@ -12,6 +12,8 @@ struct RecordStream: Sendable {
   var records = RecordIndex()
   /// The highest ID ever assigned.
   var lastID = StreamID.min
+  /// The last entry that lowered `lastID`. Snapshots omit it, because only replies in progress use it.
+  var rewindIndex: LogIndex = 0
   /// The highest ID that `XDEL` has deleted.
   var maxDeletedID = StreamID.min
   /// The number of records ever appended.

@@ -36,6 +36,7 @@ extension CommandError {
 extension Keyspace {
   mutating func apply(_ command: StreamSetID) throws(CommandError) -> Reply {
     guard try hasStream(command.key) else { throw .noSuchKey }
+    let index = appliedIndex
     return try modifyStream(command.key) { (stream, _) throws(CommandError) in
       guard command.lastID >= stream.maxDeletedID else {
         throw .idIsSmaller("current max_deleted_entry_id")
@@ -47,6 +48,7 @@ extension Keyspace {
         throw CommandError(
           "ERR The entries_added specified in XSETID is smaller than the target stream length")
       }
+      if command.lastID < stream.lastID { stream.rewindIndex = index }
       stream.lastID = command.lastID
       stream.addedCount = command.addedCount ?? stream.addedCount
       if command.maxDeletedID != .min { stream.maxDeletedID = command.maxDeletedID }

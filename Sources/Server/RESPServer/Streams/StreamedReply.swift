@@ -77,7 +77,7 @@ final class StreamedReply: @unchecked Sendable {
     for i in part.indices {
       while rest.dropFirst().first?.start ?? .max <= i { rest.removeFirst() }
       guard let old = part[i].record.location,
-        let new = keyspace.location(of: part[i].record.id, in: rest.first!.source),
+        let new = keyspace.location(of: part[i].record.id, in: rest.first!.source, from: old),
         new.index > old.index
       else { continue }
       (part[i].record.location, hasMoved) = (new, true)
