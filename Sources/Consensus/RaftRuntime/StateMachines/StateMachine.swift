@@ -149,7 +149,9 @@ extension StateMachine {
 
 extension StateMachine where Self: Codable & Sendable {
   /// Encodes the state as JSON at once, because a copy could share objects with the live state.
-  /// Commands wait in the meantime; see `backgroundSnapshot()`.
+  ///
+  /// Commands wait in the meantime, on the order of a second for 10 MB, and fail if that exceeds the
+  /// stall timeout. Use `backgroundSnapshot()` for a large state.
   public func snapshot() throws -> StateCapture {
     let codec = LogCodec.json(Self.self)
     let json = Result { try codec.encode(self) }
