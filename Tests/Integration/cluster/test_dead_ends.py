@@ -1022,6 +1022,32 @@ def test_crashes_during_cleaning_do_not_use_up_the_margin(network):
     assert node.call("XLEN", "old") == 1500
 
 
+@pytest.mark.parametrize("lost", [1, 330])
+def test_followers_behind_a_lost_record_store_deletions_on_half_full_disks(network, lost):
+    """The disks have no room for a second copy of the records before the later one."""
+    network.create(3, volume_bytes=64 * MIB)
+    leader = network.start().leader()
+    values = [os.urandom(100_000) for _ in range(340)]
+    call_each(leader, (("XADD", "s", id, "v", value) for id, value in enumerate(values, 1)))
+    network.converge()
+    followers = [node for node in network if node is not leader]
+    for node in followers:
+        node.kill()
+    start = values[lost - 1][:64]
+    for node in network:
+        file = next(file for file in node.log.segments() if start in file.read_bytes())
+        overwrite(file, file.read_bytes().index(start), bytes(8))
+    for node in followers:
+        node.start()
+    network.wait_until(lambda: leader.try_call("XDEL", "s", lost) is not None, "the deletion")
+    if lost > 1:
+        network.wait_until(lambda: not leader.try_call("SET", "key", 1), "the followers are full")
+        time.sleep(2)
+        assert leader.call("XTRIM", "s", "MAXLEN", 5) == 334
+    network.wait_until(lambda: all(node.try_call("XLEN", "s") for node in network), "the repair")
+    wait_for_space(leader)
+
+
 def test_restarted_follower_knows_its_live_data_without_a_new_entry(cluster):
     cluster.start("--log-max", 32 * MIB)
     leader = cluster.leader()

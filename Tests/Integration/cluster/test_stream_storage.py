@@ -348,7 +348,12 @@ def test_only_node_that_applied_a_lost_entry_restores_the_others(cluster, key):
     cluster[1].start()
     cluster.wait_until(lambda: cluster[1].try_call("SET", "other", 1), "writes resume")
     if key == "s":
-        cluster[1].call("XDEL", "s", 5)
+        term = int(cluster[1].status()["term"])
+        cluster[1].stop()
+        cluster[1].start()
+        cluster.wait_until(lambda: cluster[1].try_call("SET", "other", 2), "writes resume again")
+        assert int(cluster[1].status()["term"]) < term + 20
+        cluster.wait_until(lambda: cluster[1].try_call("XDEL", "s", 5) is not None, "the deletion")
     cluster.wait_until(
         lambda: all(member.try_call("STRLEN", "key") for member in cluster), "all have the state"
     )
@@ -507,6 +512,22 @@ def test_worker_drains_a_full_quota_behind_an_old_record(cluster):
             connection.xtrim("s", minid=id, approximate=False)
     cluster.wait_until(lambda: try_append(node, "s", [number]), "appends work again")
     check(node, "old", [1])
+
+
+@pytest.mark.slow
+def test_slow_reader_gets_no_later_record_with_a_reused_id(cluster):
+    node = cluster.start("--log-max", "48MiB", size=1)[1]
+    last = count(28 * MIB)
+    append(node, "s", last)
+    with Connection(node.client_port) as reader:
+        reader.send(encode(b"XRANGE", b"s", b"-", b"+"))
+        assert reader.reader.readline() == b"*%d\r\n" % last
+        node.call("XTRIM", "s", "MAXLEN", 0)
+        node.call("XSETID", "s", "0-1")
+        for n in range(1, last + 1):
+            cluster.wait_until(lambda n=n: node.try_call("XADD", "s", n, "v", body("t", n)), "room")
+        received = reader.reader.read(last * RECORD_BYTES)
+    assert b"<t:" not in received and len(received) < last * RECORD_BYTES
 
 
 def test_slow_reader_follows_records_that_are_moved_while_space_is_short(cluster):

@@ -1249,6 +1249,33 @@ import Testing
     }
   }
 
+  @Test func unarchivedEntriesYieldToOtherGroups() async throws {
+    let store = SimulatedArchiveStore()
+    store.capacity = 0
+    let hosts = try Hosts(hosts: 3) {
+      GroupHost($0) {
+        var node = $0
+        if node.directory.contains("/a@") { node.archive = ArchiveOptions(store: store) }
+        return ReplicatedLog(configuration: node)
+      }
+    }
+    try await hosts.run(timeout: .seconds(1000)) {
+      for id: NodeID in 1...3 { hosts.platform(of: id).capacity = 64 << 20 }
+      var random = SplitMix64(seed: 1)
+      let payload = Bytes((0..<200_000).map { _ in UInt8(truncatingIfNeeded: random.next()) })
+      let a = try await hosts[1].create("a", members: [1, 2, 3])
+      let b = try await hosts[1].create("b", members: [1, 2, 3])
+      for _ in 0..<400 where hosts.platform(of: 2).root.freeBytes > 12 << 20 {
+        if let index = try? await a.append(payload) { try await a.trim(before: index) }
+        try await hosts.sleep(for: .milliseconds(200))
+      }
+      for _ in 0..<100 {
+        while (try? await b.append(payload)) == nil { try await hosts.sleep(for: .seconds(10)) }
+        try await hosts.sleep(for: .milliseconds(200))
+      }
+    }
+  }
+
   @Test func groupsShareOneDiskAndRecoverFromFillingIt() async throws {
     try await withHosts(1, members: [1]) { hosts in
       let platform = hosts.platform(of: 1)

@@ -45,6 +45,9 @@ struct Repairer: ~Copyable {
 
   /// The last corrupt entry that was applied here, and that every peer has failed to supply.
   private var lostIndex: LogIndex = 0
+  /// When a leader may next yield to a voter that has applied a lost entry. One that is shutting down
+  /// hands the leadership straight back.
+  private var nextYieldTime = Duration.zero
 
   /// Queues the scrubs of `suspects`, and starts periodic scrubs unless `cycle` is `nil`.
   init(suspects: [SegmentRecord], cycle: Duration?, seed: UInt64, at now: Duration) {
@@ -430,7 +433,10 @@ struct Repairer: ~Copyable {
       {
         request = compactCorruptEntries(through: last, &node)
       }
-    } else if node.applied < range.upperBound, !successors(for: needed, fetch, node.core).isEmpty {
+    } else if node.applied < range.upperBound, node.now >= nextYieldTime,
+      !successors(for: needed, fetch, node.core).isEmpty
+    {
+      nextYieldTime = node.now + SuspectSegment.timeoutMin
       request = requestLeaderSnapshot(for: needed, fetch, node.core)
     }
     // The first attempts after a start often fail only because the peers are not connected yet.

@@ -131,7 +131,9 @@ struct SegmentScrubber: ~Copyable {
   /// Moves the current segment to the end of the queue, to be retried with exponential backoff.
   mutating func postponeCurrent(at now: Duration) {
     var suspect = suspects.removeFirst()
-    suspect.stage = .backingOff(until: now + suspect.timeout)
+    // A node that cannot apply its log must soon notice that a peer can help.
+    let isRequired = suspect.requiredIndex.map(suspect.isMissing) ?? false
+    suspect.stage = .backingOff(until: now + min(suspect.timeout, .seconds(isRequired ? 4 : 64)))
     suspect.wasAttempted = true
     suspect.timeout = min(suspect.timeout * 2, SuspectSegment.timeoutMax)
     suspects.append(suspect)

@@ -95,7 +95,7 @@ extension Node {
 
   /// Whether another group, `segmentToShrink` or a lost entry waits for the compaction after a snapshot.
   var owesSnapshot: Bool {
-    now < space.release.end && snapshotIndex ?? 0 < space.release.index
+    isReleasingSpace && snapshotIndex ?? 0 < space.release.index
       || engine.shrinksStart && snapshots.newest?.boundary.index ?? 0 < releasedIndex
       || repairer.hasLostEntry
         && lostEntry.map { !$0.isRetained && snapshots.newest?.boundary.index ?? 0 < $0.index }
@@ -108,6 +108,11 @@ extension Node {
     repairer.hasUnrepairedEntries(from: (snapshotIndex ?? 0) + 1, through: applied)
   }
 
+  /// See `NodeEvent.releaseSpace`.
+  var isReleasingSpace: Bool { now < space.release.end }
+
+  /// Whether the unapplied entries stay until the leader's snapshot replaces them. They then add no
+  /// state, and the node cannot free them.
   private var isBlockedByLostEntry: Bool {
     repairer.hasUnrepairedEntries(from: applied + 1, through: applied + 1)
   }
@@ -146,7 +151,7 @@ extension Node {
 
   /// Whether there is space for the preallocated files, the fallback snapshot and the compacted log.
   private var allFilesFit: Bool {
-    now >= space.release.end
+    !isReleasingSpace
       && space.fits(
         logBytes: engine.diskBytes - engine.overheadBytes - space.headroomBytes,
         snapshotBytes: snapshots.olderBytes)
@@ -158,14 +163,15 @@ extension Node {
   var nextSnapshotBytes: Int? {
     guard schedule.policy.isAutomatic else { return nil }
     let (newest, index) = (newestSnapshotBytes + savedSnapshotBytes, snapshotIndex ?? 0)
+    let blocked = isBlockedByLostEntry ? engine.entryBytes(after: max(applied, index)) : 0
     guard let live = retention.liveData else {
       let grows =
         retention.firstIndex == nil || retention.isReported && space.retainedEntriesAddState
-      return newest + (grows ? engine.entryBytes(after: index) : 0)
+      return newest + (grows ? engine.entryBytes(after: index) - blocked : 0)
     }
     // The leader has reserved space for the unapplied entries, unless this node lags by segments.
     let next = engine.manifest.segments.last { $0.firstIndex <= applied }?.end?.index
-    let unapplied = engine.entryBytes(after: next ?? .max)
+    let unapplied = max(engine.entryBytes(after: next ?? .max) - blocked, 0)
     guard applied > index else { return newest + unapplied }
     return min(newest + retention.addedBytes, live.snapshotBytes) + Layout.page + unapplied
   }
@@ -203,6 +209,10 @@ extension Node {
     var segments: [SpaceBudget.Segment] = []
     for record in engine.manifest.segments where record.end?.index ?? .max > boundary {
       let (last, density) = (record.end?.index ?? engine.writtenIndex, engine.density(of: record))
+      if last > applied, isBlockedByLostEntry {
+        segments.append(.init(.retained, bytes: density.fileBytes))
+        continue
+      }
       let state: SpaceBudget.Segment.State =
         record.firstIndex > applied && !retainsAll
         ? .unapplied : last <= released || retention.firstIndex == nil ? .released : .retained
@@ -252,7 +262,7 @@ extension Node {
     usage.stateChangeBytes =
       sender.isAdvancing(snapshots.newest?.uid, at: now) ? 0 : retention.changedBytes
     (usage.snapshotFailure, usage.wasFull) = (schedule.failure, budget.report.isFull)
-    usage.hasCleaner = retention.liveData != nil
+    usage.hasCleaner = retention.liveData != nil && !isBlockedByLostEntry
     if let packed = retention.liveData?.packedAfter, let first = retention.firstIndex {
       // A crash can leave unused space in a segment.
       let start = engine.manifest.segments.last { $0.firstIndex <= first }?.firstIndex ?? 0
@@ -312,7 +322,8 @@ extension Node {
     var report = budget.report.isLimited ? budget.report : SpaceReport()
     report.isProvisional = report.isLimited && needsStateReport
     // Only the leader's cleaner may be able to unblock this node, so it must not wait for a report.
-    if isBlockedByLostEntry { report.applied = .max }
+    // It must leave the margin to deletions, because nothing that it moves is freed here.
+    if isBlockedByLostEntry { (report.applied, report.awaitsSnapshot) = (.max, report.isFull) }
     if diskFull != nil || cannotWrite { report.freeBytes = min(report.freeBytes, 0) }
     if cannotWrite {
       (report.isFull, report.promisedBytes, report.unusedBytes) = (true, 0, -SpaceBudget.unlimited)
@@ -458,7 +469,7 @@ extension Node {
 
   /// See `NodeEvent.releaseSpace`. Repeated requests cause at most one snapshot in ten seconds.
   mutating func releaseSpace() {
-    if now >= space.release.end {
+    if !isReleasingSpace {
       let isSmall = space.neededLogBytes + newestSnapshotBytes < engine.options.initialSegmentBytes
       space.release = (isSmall ? 0 : applied, now + .seconds(10))
     }
