@@ -173,7 +173,7 @@ def test_restore_on_every_host_gives_no_second_cluster(cluster):
     options = ["--id=1", "--data=new", f"--client=127.0.0.1:{free_port()}"]
     own = f"--peers=1=127.0.0.1:{free_port()}"
     for others in [f"{own},{cluster[2].member}"], [own, "--join", leader.peer_address]:
-        assert "only one node" in raftlog("serve", *options, *others, status=Exit.USAGE).stderr
+        assert "of one node" in raftlog("serve", *options, *others, status=Exit.USAGE).stderr
     other = next(node for node in cluster if node is not leader)
     other.stop()
     other.log = Log(Path("other").absolute())
