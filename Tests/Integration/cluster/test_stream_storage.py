@@ -530,6 +530,28 @@ def test_slow_reader_gets_no_later_record_with_a_reused_id(cluster):
     assert b"<t:" not in received and len(received) < last * RECORD_BYTES
 
 
+@pytest.mark.slow
+def test_slow_reader_gets_no_reused_id_from_an_installed_snapshot(cluster):
+    leader = cluster.start("--log-max", "48MiB").leader()
+    follower, last = cluster.follower(), count(20 * MIB)
+    append(leader, "s", last)
+    cluster.converge()
+    with Connection(follower.client_port) as reader:
+        reader.send(encode(b"XRANGE", b"s", b"-", b"+"))
+        assert reader.reader.readline() == b"*%d\r\n" % last
+        follower.process.send_signal(signal.SIGSTOP)
+        leader.call("XTRIM", "s", "MAXLEN", 0)
+        leader.call("XSETID", "s", "0-1")
+        for n in range(1, last + 1):
+            leader.call("XADD", "s", n, "v", "<later>")
+        append(leader, "capped", count(96 * MIB), maxlen=1)
+        follower.process.send_signal(signal.SIGCONT)
+        cluster.converge()
+        reader.send(encode(b"QUIT"))
+        with contextlib.suppress(ConnectionResetError):
+            assert b"<later>" not in reader.reader.read()
+
+
 def test_slow_reader_follows_records_that_are_moved_while_space_is_short(cluster):
     node = cluster.start("--log-max", "48MiB", size=1)[1]
     last = count(24 * MIB)

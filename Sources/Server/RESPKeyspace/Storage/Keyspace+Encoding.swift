@@ -29,7 +29,7 @@ enum SnapshotElement: UInt8 {
   /// A key and a string.
   case string = 3
   /// A key, the last ID, the highest deleted ID, the number of records ever added, the trim
-  /// deadline and an optional policy.
+  /// deadline, and flags (u8) for what follows: a policy, an age mark and a rewind index.
   case stream
   /// The ID, index, offset (u32) and size (u32) of the first record, and a string with the others.
   /// See `RecordChunk`.
@@ -178,12 +178,14 @@ extension ByteWriter {
     streamID(stream.maxDeletedID)
     integer(stream.addedCount)
     integer(stream.trimDeadline)
-    u8((stream.retention == nil ? 0 : 1) | (stream.ageMark == nil ? 0 : 2))
+    let flags: UInt8 = (stream.retention == nil ? 0 : 1) | (stream.ageMark == nil ? 0 : 2)
+    u8(flags | (stream.rewindIndex == 0 ? 0 : 4))
     if let policy = stream.retention { retention(policy) }
     if let mark = stream.ageMark {
       streamID(mark.id)
       integer(mark.time)
     }
+    if stream.rewindIndex > 0 { u64(stream.rewindIndex) }
   }
 
   fileprivate mutating func chunk(_ chunk: RecordChunk) {

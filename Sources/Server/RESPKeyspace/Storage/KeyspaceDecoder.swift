@@ -89,6 +89,7 @@ package struct KeyspaceDecoder {
       let flags = try reader.u8()
       if flags & 1 != 0 { stream.retention = try readRetention(&reader) }
       if flags & 2 != 0 { stream.ageMark = (try reader.streamID(), try reader.time()) }
+      if flags & 4 != 0 { stream.rewindIndex = try reader.counter() }
       self.stream = stream
     case .chunk:
       let first = StreamRecord(

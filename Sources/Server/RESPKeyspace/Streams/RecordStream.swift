@@ -12,7 +12,7 @@ struct RecordStream: Sendable {
   var records = RecordIndex()
   /// The highest ID ever assigned.
   var lastID = StreamID.min
-  /// The last entry that lowered `lastID`. Snapshots omit it, because only replies in progress use it.
+  /// The last entry that lowered `lastID`, or 0. The IDs of earlier records may have been reused.
   var rewindIndex: LogIndex = 0
   /// The highest ID that `XDEL` has deleted.
   var maxDeletedID = StreamID.min
