@@ -73,9 +73,8 @@ extension Node {
   /// Holds on the log overlap, but each must fit beside the snapshots that are held for followers.
   /// A host's grant grows with the files, so only its request shows that other groups need the space.
   private func canHold(from index: LogIndex) -> Bool {
-    let bytes = engine.bytes(after: index - 1)
-    return space.fits(logBytes: bytes, snapshotBytes: sender.heldSnapshotBytes)
-      && !(isReleasingSpace && space.heldBytes(of: bytes) > engine.options.initialSegmentBytes)
+    space.fits(logBytes: engine.bytes(after: index - 1), snapshotBytes: sender.heldSnapshotBytes)
+      && !(isReleasingSpace && index <= space.released.earlier)
   }
 
   /// The last corrupt entry, if no peer can have it, and whether the state machine retains it.

@@ -42,6 +42,9 @@ struct SpaceState {
   fileprivate var logBytesMax: Int?
   /// The last `NodeEvent.releaseSpace`: the entry that a snapshot must cover, and when it expires.
   fileprivate var release: (index: LogIndex, end: Duration) = (0, .zero)
+  /// The last released entry at the start of that request and of the one before it. A hold on the log
+  /// has the time between them to move on.
+  fileprivate(set) var released: (earlier: LogIndex, latest: LogIndex) = (0, 0)
   fileprivate var checkedAppendedBytes = 0
   /// The growth after which the next check is due. A check is due at once if this is not positive.
   var bytesUntilCheck = 0
@@ -472,6 +475,7 @@ extension Node {
     if !isReleasingSpace {
       let isSmall = space.neededLogBytes + newestSnapshotBytes < engine.options.initialSegmentBytes
       space.release = (isSmall ? 0 : applied, now + .seconds(10))
+      space.released = (space.released.latest, releasedIndex)
     }
     checkSpace()
   }
