@@ -24,7 +24,7 @@ import Testing
     for node in cluster.nodes { #expect(try cluster.read(on: node) { $0.value } == 2 * nodes) }
   }
 
-  @Test func jsonSnapshotOmitsLaterCommands() throws {
+  @Test func jsonSnapshotNeverIncludesLaterCommands() throws {
     final class Account: Codable, Sendable {
       let balance = Atomic(0)
       init() {}
@@ -42,10 +42,11 @@ import Testing
       }
     }
     let bank = Bank()
-    let capture = try bank.snapshot()
+    let (capture, copy) = (bank.immediateSnapshot(), try bank.snapshot())
     bank.account.balance.add(1, ordering: .relaxed)
     #expect(try StateWriter.bytes(of: capture).text == #"{"account":0}"#)
-    #expect(try StateWriter.bytes(of: bank.backgroundSnapshot()).text == #"{"account":1}"#)
+    let error = #expect(throws: EncodingError.self) { try StateWriter.bytes(of: copy) }
+    #expect(String(describing: error).contains("`account` has an instance of the class Account"))
   }
 
   @Test(arguments: 1...20 as ClosedRange<UInt64>)

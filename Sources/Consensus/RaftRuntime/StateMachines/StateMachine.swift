@@ -148,25 +148,29 @@ extension StateMachine {
 }
 
 extension StateMachine where Self: Codable & Sendable {
-  /// Encodes the state as JSON at once, because a copy could share objects with the live state.
+  /// Copies the state, and encodes it as JSON in the background. A class uses `immediateSnapshot()`.
   ///
-  /// Commands wait in the meantime, on the order of a second for 10 MB, and fail if that exceeds the
-  /// stall timeout. Use `backgroundSnapshot()` for a large state.
+  /// The snapshot fails if a struct encodes an instance of a class, because it could include the
+  /// effects of later commands. A custom `encode(to:)` can hide such an instance from this check.
   public func snapshot() throws -> StateCapture {
+    guard !(Self.self is AnyClass) else { return immediateSnapshot() }
+    let codec = LogCodec.json(Self.self)
+    return { [self] in
+      try LogCodec.requireValueSemantics(of: self)
+      try $0.write(codec.requireDecodable(codec.encode(self)))
+    }
+  }
+
+  /// Encodes the state as JSON before it returns, for a state that contains instances of classes.
+  ///
+  ///     func snapshot() -> StateCapture { immediateSnapshot() }
+  ///
+  /// Commands wait in the meantime, on the order of a second for 10 MB. Keep that well below the
+  /// stall timeout, at which requests fail and the leader steps down.
+  public func immediateSnapshot() -> StateCapture {
     let codec = LogCodec.json(Self.self)
     let json = Result { try codec.encode(self) }
     return { try $0.write(codec.requireDecodable(json.get())) }
-  }
-
-  /// Copies the state, and encodes it as JSON while later commands are applied.
-  ///
-  ///     func snapshot() -> StateCapture { backgroundSnapshot() }
-  ///
-  /// The state must have value semantics throughout. If commands change an object that the copy
-  /// refers to, the snapshot includes their effects, and a restart applies them again.
-  public func backgroundSnapshot() -> StateCapture {
-    let codec = LogCodec.json(Self.self)
-    return { [self] in try $0.write(codec.requireDecodable(codec.encode(self))) }
   }
 
   /// Decodes the state from JSON. A missing or unknown field is an error, except for the extra

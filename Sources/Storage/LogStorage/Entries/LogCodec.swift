@@ -61,6 +61,11 @@ extension LogCodec<Bytes> {
 }
 
 extension LogCodec where Value: Codable & SendableMetatype {
+  /// Throws an `EncodingError` if `value` encodes an instance of a class, which its copies share.
+  package static func requireValueSemantics(of value: Value) throws {
+    try LossCheck.run(on: value, refusingClasses: true)
+  }
+
   /// Stores values of a `Codable` type as JSON with sorted keys.
   ///
   /// Encoding throws an `EncodingError` for a value that JSON cannot reproduce, such as a NaN, or

@@ -14,6 +14,7 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
   /// The key in the parent, or `nil` if the parent has a single value.
   private let key: (any CodingKey)?
   private let depth: Int
+  private var refusesClasses: Bool
   private var isNull = false
   private var hasValue = false
   private var isArray = false
@@ -26,9 +27,14 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
 
   private init(_ key: (any CodingKey)?, in parent: LossCheck?) {
     (self.key, self.parent, depth) = (key, parent, parent.map { $0.depth + 1 } ?? 0)
+    refusesClasses = parent?.refusesClasses ?? false
   }
 
-  static func run(on value: some Encodable) throws { try LossCheck(nil, in: nil).encode(value) }
+  static func run(on value: some Encodable, refusingClasses: Bool = false) throws {
+    let root = LossCheck(nil, in: nil)
+    root.refusesClasses = refusingClasses
+    try root.encode(value)
+  }
 
   /// Checks a part of this encoder's value, and returns whether it encodes as `null`.
   private func check<Value: Encodable>(_ value: Value, at key: @autoclosure () -> (any CodingKey)?)
@@ -52,6 +58,11 @@ final class LossCheck: Encoder, SingleValueEncodingContainer, UnkeyedEncodingCon
       throw refusal("a relative URL, which would be decoded as absolute; store its absoluteURL")
     }
     if isJSONScalar(type) { return false }
+    if refusesClasses, type is AnyClass {
+      throw refusal(
+        "an instance of the class \(type), which commands could change during a snapshot; use a "
+          + "struct, or return immediateSnapshot() from snapshot()")
+    }
     let part = LossCheck(key(), in: self)
     try value.encode(to: part)
     guard part.isNull, !part.isArray else { return false }
