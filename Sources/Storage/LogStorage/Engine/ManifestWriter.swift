@@ -74,12 +74,12 @@ struct ManifestWriter: ~Copyable {
   func prepare(_ changes: [ManifestChange], epochs: EpochHistory? = nil) -> ManifestUpdate {
     var (state, changes) = (state, changes)
     if let epochs, epochs != state.epochs { changes.append(.epochs(epochs)) }
-    for change in changes {
-      do {
-        try state.apply(change)
-      } catch {
-        preconditionFailure("invalid manifest edit: \(error)")
-      }
+    do {
+      for change in changes { try state.apply(change) }
+      // Recovery rejects both files if an edit breaks an invariant.
+      try state.validate()
+    } catch {
+      preconditionFailure("invalid manifest edit: \(error)")
     }
     let number = position.number + 1
     let edit = ManifestEdit(number: number, changes: changes)
@@ -111,9 +111,15 @@ struct ManifestWriter: ~Copyable {
       changes.append(.sealed(uid, seal))
     }
     if let replacement {
-      changes += replacement.replaced.dropLast().map { .dropped($0) }
-      changes.append(.replaced(replacement.replaced.last!, by: replacement.segment.record))
-      live.subtract(replacement.replaced)
+      let record = replacement.segment.record
+      var old = replacement.replaced
+      // A replacement that omits compacted entries no longer follows the earlier segments, which
+      // hold only such entries.
+      let earlier = state.segments.prefix { $0.uid != old[0] }
+      if earlier.last?.end?.index != record.previousIndex { old = earlier.map(\.uid) + old }
+      changes += old.dropLast().map { .dropped($0) }
+      changes.append(.replaced(old.last!, by: record))
+      live.subtract(old)
     }
     if pending.hasSavedSnapshot { changes.append(.snapshotSaved) }
     for uid in pending.superseded where live.contains(uid) { changes.append(.dropped(uid)) }
