@@ -32,6 +32,8 @@ def test_clusters(seeds):
     simulate("cluster", seeds(300))
     # A full follower holds an acknowledgement for entries that a later leader replaces.
     simulate("cluster", "--seed=97548502")
+    # Every peer has compacted the start of a lost segment, and no leader can send a snapshot.
+    simulate("cluster", "--seed=173000203")
 
 
 @pytest.mark.extended

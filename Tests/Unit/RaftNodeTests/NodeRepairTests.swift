@@ -57,6 +57,10 @@ import Testing
     get throws { try fixture.disk.list().map(\.name).filter { $0.hasSuffix(".wal") } }
   }
 
+  private var manifest: ManifestState {
+    get throws { try #require(try DirectoryEvidence.collect(fixture.disk).manifest).state }
+  }
+
   private func flipBit(_ name: String, at offset: Int) throws {
     try fixture.flipBit(name, at: offset)
   }
@@ -199,6 +203,62 @@ import Testing
     let reportCount = fixture.corruptionReports.count
     fixture.step(.scrub)
     #expect(fixture.corruptionReports.count == reportCount)
+  }
+
+  @Test func entriesAfterPeersCompactedPrefixAreFetched() throws {
+    let names = try segments
+    let first = try #require(SegmentName(names[1])?.firstIndex)
+    let last = try #require(SegmentName(names[2])?.firstIndex) - 1
+    try fixture.disk.remove(names[1])
+    fixture.step(.scrub)
+    try replyToRepair([], compacted: first + 1)
+    try #require(repairRequest == RepairRequest(first: first + 2, last: last))
+    try replyToRepair(try (first + 2...last).map { try batch($0) })
+    #expect(try fixture.batches(from: last, through: last).map(\.indices) == [last...last])
+  }
+
+  @Test func leaderYieldsForUnappliedEntryAfterAnotherLostEntry() throws {
+    for index: LogIndex in 21...30 {
+      fixture.appliesEntries = index < 24
+      try receiveEntry(index)
+    }
+    let file = try #require(try segments.first { SegmentName($0)?.firstIndex == 21 })
+    elect()
+    deliver(.appendReply(AppendReply(.matched(31), epoch: peerEpoch)))
+    for index in [21, 24] { try flipBit(file, at: 4096 * (index - 20) + 138) }
+    fixture.step(.scrub)
+    // An earlier gap gives no reason to yield, because this node has applied it.
+    for index: LogIndex in [21, 24] {
+      try #require(repairRequest?.first == index && fixture.node.roleKind == .leader)
+      deliver(
+        .repairReply(RepairReply(first: index, compacted: 0, corruptThrough: index, applied: 30)))
+    }
+    #expect(fixture.node.roleKind == .follower && fixture.sent.contains(.timeoutNow))
+  }
+
+  /// Recovery leaves an empty segment before its copy. The repaired copy starts later than both,
+  /// because it omits the compacted entries.
+  @Test func repairOfCopiedSegmentLeavesValidManifest() throws {
+    for index: LogIndex in 21...22 { try receiveEntry(index) }
+    for index: LogIndex in 21...22 { fixture.takeSnapshot(Bytes([1]), at: index) }
+    try fixture.reopen()
+    // The copy is then too large to be copied again, so the next recovery ends it.
+    for index: LogIndex in 23...25 { try receiveEntry(index) }
+    fixture.options.engine.segmentBytes = 28 << 10
+    fixture.options.engine.initialSegmentBytes = 28 << 10
+    try fixture.reopen()
+    let (empty, copy) = try (manifest.segments[0], manifest.segments[1])
+    try #require(empty.endsWithoutEntries && copy.firstIndex == 21 && copy.end?.index ?? 0 > 22)
+    try #require(fixture.node.firstIndex == 22)
+    let file = try fixture.disk.open(copy.fileName, .read)
+    let bytes = try file.read(file.size(), at: 0).array
+    let offset = bytes.indices.first { bytes[$0...].starts(with: "entry 22".utf8) }
+    try flipBit(copy.fileName, at: try #require(offset))
+    fixture.step(.entryUnreadable(22, isRequired: false))
+    try replyToRepair([try batch(22)])
+    #expect(fixture.repairedFiles == [copy.fileName])
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(fixture.disk, depth: .full))
+    #expect(diagnosis.isManifestCurrent && diagnosis.blockingFindings.isEmpty)
   }
 
   /// The node has not applied the corrupt entry, and the leader has compacted it. The node installs
@@ -412,9 +472,7 @@ import Testing
     fixture.sent.count { if case .chunk = $0 { true } else { false } }
   }
 
-  /// Elects the node, then replies as a follower with an empty log so that the node sends a
-  /// snapshot.
-  private func becomeLeader() throws {
+  private func elect() {
     for _ in 0..<1000 where fixture.node.roleKind != .leader {
       switch fixture.sent.last {
       case .preVote(let request):
@@ -424,6 +482,12 @@ import Testing
       }
     }
     deliver(.appendReply(AppendReply(.bootMismatch, epoch: peerEpoch)))
+  }
+
+  /// Elects the node, then replies as a follower with an empty log so that the node sends a
+  /// snapshot.
+  private func becomeLeader() throws {
+    elect()
     for previous: LogIndex in [20, 10] {
       let result = AppendReply.Result.rejected(previous: previous, hint: LogPosition())
       deliver(.appendReply(AppendReply(result, epoch: peerEpoch)))

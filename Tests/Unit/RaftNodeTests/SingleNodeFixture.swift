@@ -14,6 +14,8 @@ import Testing
 final class SingleNodeFixture {
   let disk = SimulatedDisk()
   var node: Node
+  /// The options for the next `reopen()`.
+  var options: NodeOptions
   private(set) var outcomes: [RequestID: RequestOutcome] = [:]
   private(set) var halt: HaltReason?
   private(set) var isClosed = false
@@ -44,7 +46,6 @@ final class SingleNodeFixture {
   var holdsLogJobs = false
   private var pendingJobs: [(isForLog: Bool, job: DiskJob)] = []
   private var capturedState = Bytes()
-  private let options: NodeOptions
   private var now = Duration.zero
   private var lastRequestID: UInt64 = 0
 

@@ -386,13 +386,15 @@ struct Repairer: ~Copyable {
         node.send(.repair(request), to: peer)
         return nil
       }
-      if !fetch.hasSkipped,
-        let request = handleUnavailableEntries(fetch.corruptOnPeers ?? range, fetch, &node)
+      // The first gap limits compaction, and the one at the next entry stops the state machine.
+      let gap = fetch.corruptOnPeers ?? range
+      if !fetch.hasSkipped || gap.contains(node.applied + 1),
+        let request = handleUnavailableEntries(gap, fetch, &node)
       {
         return request
       }
-      if let lost = fetch.corruptOnPeers {
-        fetch.skip(through: lost.upperBound)
+      if let last = fetch.unavailableThrough {
+        fetch.skip(through: last)
         return continueFetch(fetch, &node)
       }
     }

@@ -301,6 +301,12 @@ struct RepairFetch {
     return range.lowerBound...min(range.upperBound, corruptThrough, limit ?? .max)
   }
 
+  /// The end of the first missing entries that the peers have lost or compacted, if any of them has
+  /// said so. A peer may have the entry after it.
+  var unavailableThrough: LogIndex? {
+    ([corruptOnPeers?.upperBound].compactMap { $0 } + compactedIndexByPeer.values).min()
+  }
+
   /// Gives up the first missing entries, through `last`, for this attempt.
   mutating func skip(through last: LogIndex) {
     hasSkipped = true
