@@ -1022,6 +1022,31 @@ def test_crashes_during_cleaning_do_not_use_up_the_margin(network):
     assert node.call("XLEN", "old") == 1500
 
 
+def test_full_leader_does_not_yield_to_followers_behind_a_lost_record(cluster):
+    node, *others = cluster.start()
+    value = os.urandom(30_000)
+    node.call("XADD", "s", 1, "v", value)
+    cluster.converge()
+    node.call("RAFT", "SNAPSHOT")
+    for member in cluster:
+        member.kill()
+    for member in cluster:
+        file = next(file for file in member.log.segments() if value[:64] in file.read_bytes())
+        overwrite(file, file.read_bytes().index(value[:64]), bytes(8))
+    node.start("--log-max", 16 * MIB)
+    for member in others:
+        member.start()
+    cluster.wait_until(lambda: node.try_call("SET", "key", 1), "writes resume")
+    cluster.wait_until(lambda: cluster.current_leader() is node, "the only applying node leads")
+    fill(node, lambda: [("XADD", "s", "*", "v", os.urandom(60_000))])
+    term = int(node.status()["term"])
+    time.sleep(10)
+    # A busy host can cause one election. Yielding back and forth causes two in four seconds.
+    assert int(node.status()["term"]) <= term + 2
+    cluster.wait_until(lambda: node.try_call("XTRIM", "s", "MAXLEN", 0) is not None, "the trim")
+    cluster.wait_until(lambda: all(n.try_call("GET", "key") for n in cluster), "the repair")
+
+
 @pytest.mark.parametrize("lost", [1, 330])
 def test_followers_behind_a_lost_record_store_deletions_on_half_full_disks(network, lost):
     """The disks have no room for a second copy of the records before the later one."""

@@ -139,10 +139,11 @@ extension Leader {
     guard let since = server.fullSince, server.now - since >= server.electionTimeout * 2,
       transfer == nil, !hasUnresolvedProposals, hasQuorum(server, isBetter)
     else { return nil }
-    let last = server.log.last.index
+    // A member that is stuck behind a lost entry could answer nothing, and would yield again.
+    let (last, applied) = (server.log.last.index, min(server.log.applied, noopIndex))
     return peers.first {
-      $0.match == last && configuration.configuration.isVoter($0.id) && isBetter($0.space.report)
-        && isResponsive($0, server)
+      $0.match == last && $0.applied >= applied && configuration.configuration.isVoter($0.id)
+        && isBetter($0.space.report) && isResponsive($0, server)
     }?.id
   }
 }
