@@ -494,6 +494,16 @@ import Testing
     }
   }
 
+  @Test func repairReplyHasOnlyTheRequestedEntries() throws {
+    elect()
+    _ = fixture.propose(Array(repeating: Bytes("entry"), count: 10))
+    let last = fixture.node.lastPosition.index
+    for range in [last - 5...last - 4, last - 2...last] {
+      deliver(.repair(RepairRequest(first: range.lowerBound, last: range.upperBound)))
+      #expect(fixture.lastBatches.map(\.header.indices) == [range])
+    }
+  }
+
   @Test func nodeRepliesToRepairRequests() throws {
     fixture.deliver(.repair(RepairRequest(first: 3, last: 5)), from: peer, term: 1)
     guard case .repairReply(let reply)? = fixture.sent.last else {

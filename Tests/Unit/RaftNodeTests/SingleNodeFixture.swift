@@ -23,6 +23,8 @@ final class SingleNodeFixture {
   private(set) var didReportDiskFull = false
   /// The messages that the node has sent, oldest first.
   private(set) var sent: [Message] = []
+  /// The batches of the last packet that the node has sent.
+  private(set) var lastBatches: [Batch] = []
   /// The number of times the node has requested a snapshot of the state machine.
   private(set) var snapshotRequestCount = 0
   /// The file name and description of each reported corruption.
@@ -160,7 +162,9 @@ final class SingleNodeFixture {
     case .execute(let lane, let job):
       if autoCompletes { return execute(job) }
       pendingJobs.append((lane != .snapshots, job))
-    case .send(let packet): sent.append(packet.envelope.message)
+    case .send(let packet):
+      sent.append(packet.envelope.message)
+      lastBatches = packet.batches
     case .sendChunk(let envelope, _): sent.append(envelope.message)
     case .restoreSnapshot(_, let uid): return .snapshotRestored(uid)
     case .apply(let index):

@@ -585,8 +585,9 @@ struct Repairer: ~Copyable {
     _ first: LogIndex, with batches: [StoredBatch], to peer: NodeID, _ node: inout NodeState
   ) {
     let outgoing = node.haltingOnCorruption { () throws(FormatError) in
+      // The peer keeps every reply, and may request many parts of one batch.
       var result: [Batch] = []
-      for batch in batches { result.append(try batch.trimmedBatch(isFirst: result.isEmpty)) }
+      for batch in batches { result.append(try batch.trimmedBatch(isFirst: false)) }
       return result
     }
     guard let outgoing else { return }
