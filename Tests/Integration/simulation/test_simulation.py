@@ -34,6 +34,8 @@ def test_clusters(seeds):
     simulate("cluster", "--seed=97548502")
     # Every peer has compacted the start of a lost segment, and no leader can send a snapshot.
     simulate("cluster", "--seed=173000203")
+    # The only voter that may campaign has lost its configuration, and hears from no peer.
+    simulate("cluster", "--seed=174002576")
 
 
 @pytest.mark.extended

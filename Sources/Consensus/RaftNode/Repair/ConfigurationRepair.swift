@@ -38,10 +38,15 @@ struct ConfigurationRepair: ~Copyable {
         let fetch = node.fetches.beginRepair(for: node.core.id, from: first)
       else { return }
       node.effects.append(.fetch(fetch, source, bytesMax: bytesMax))
-    } else if node.core.memberCount == 0, nextRequestTime <= node.now, !contacts.isEmpty {
-      // The initial configuration is not a log entry, so replication would never restore it.
-      nextRequestTime = node.now + .seconds(1)
-      for peer in contacts { node.send(.repair(RepairRequest(first: 0, last: 0)), to: peer) }
+    } else if nextRequestTime <= node.now, node.core.memberCount == 0 || node.core.leaderHint == nil
+    {
+      // The initial configuration is not a log entry, so replication would never restore it. A node
+      // with a loss record never campaigns, so the request also makes it known to such a member.
+      let members = node.core.status.configuration.configuration.members.map(\.id)
+      for peer in members.isEmpty ? contacts : members where peer != node.core.id {
+        nextRequestTime = node.now + .seconds(1)
+        node.send(.repair(RepairRequest(first: 0, last: 0)), to: peer)
+      }
     }
   }
 
