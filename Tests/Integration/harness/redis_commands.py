@@ -85,11 +85,13 @@ def repairs(command):
     # Redis creates a consumer even if it gets no records.
     if name in ("XCLAIM", "XAUTOCLAIM") and len(command) > 3:
         yield Repair(["XGROUP", "CREATECONSUMER", *command[1:4]])
-    if name == "XREADGROUP" and "STREAMS" in keywords:
-        keys = command[keywords.index("STREAMS") + 1 :]
-        for i in (i for i, keyword in enumerate(keywords[:-2]) if keyword == "GROUP"):
-            for key in keys[: len(keys) // 2]:
-                yield Repair(["XGROUP", "CREATECONSUMER", key, *command[i + 1 : i + 3]])
+    if name == "XREADGROUP":
+        # A group, a consumer or a key can have the name of a keyword, so try every reading.
+        for end in (i for i, keyword in enumerate(keywords) if keyword == "STREAMS"):
+            keys = command[end + 1 :]
+            for i in (i for i, keyword in enumerate(keywords[: end - 2]) if keyword == "GROUP"):
+                for key in keys[: len(keys) // 2]:
+                    yield Repair(["XGROUP", "CREATECONSUMER", key, *command[i + 1 : i + 3]])
 
 
 class Generator:
