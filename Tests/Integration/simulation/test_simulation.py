@@ -71,6 +71,8 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=160000177", "--small-disks")
     # A deletion was rejected while the quorum had to count on a smaller member.
     simulate("runtime", "--seed=163009795", "--small-disks")
+    # Padding fills only the joining node, so its promotion waits for a deletion.
+    simulate("runtime", "--seed=165001423", "--small-disks")
 
 
 def test_backups(seeds):

@@ -16,7 +16,7 @@ extension RuntimeCluster {
     try waitForTasks()
     startTask("convergence check") { [self] in
       let deadline = nodes.now + Self.livenessTimeout / 2
-      while oracle.isPassing, let obstacle = await checkConvergence() {
+      while oracle.isPassing, let obstacle = await checkConvergence(by: deadline) {
         if nodes.now > deadline { oracle.recordViolation("no convergence: \(obstacle)") }
         await tasks.sleep(for: .milliseconds(100))
       }
@@ -50,11 +50,12 @@ extension RuntimeCluster {
   /// Writes through every member, and then reads the entire state of every member.
   ///
   /// - Returns: The reason why the cluster has not converged, or nil if it has.
-  private func checkConvergence() async -> String? {
+  private func checkConvergence(by deadline: Duration) async -> String? {
     guard let leader = lastLeader, let status = try? await nodes[leader].status(),
       status.role == .leader
     else { return "there is no leader" }
-    if (try? await nodes[leader].storage()?.repackedBytes) ?? 0 > 0 { oracle.count(.repack) }
+    let storage = try? await nodes[leader].storage()
+    if storage?.repackedBytes ?? 0 > 0 { oracle.count(.repack) }
     let members = status.members
     // Write only after the membership change. A joining node is rightly not promoted while entries
     // arrive faster than it stores them, and with small segments a slow disk stores few per second.
@@ -62,6 +63,14 @@ extension RuntimeCluster {
       let progress = status.peers.first { $0.id == member.id }
       let own = try? await nodes[member.id].status()
       oracle.note("node \(member.id): \(own as Any)")
+      // A full node is not promoted either, and padding can make its log 1.5 times as large as the
+      // leader's. If that explains the wait, the deletion before a write must end it.
+      if nodes.now > deadline - .seconds(10), let storage, let threshold = storage.thresholdBytes,
+        storage.liveBytes * 3 / 2 > threshold,
+        (try? await nodes[member.id].storage()?.isDiskFull) == true
+      {
+        _ = await workload.write(on: leader, of: self)
+      }
       return "node \(member.id) is still \(member.suffrage): \(progress as Any)"
     }
     for member in members {
