@@ -87,9 +87,9 @@ package struct DirectoryCheck {
     let payload = Bytes("an entry appended after a recovery")
     let entry: Entry
     do {
-      let term = running.engine.lastTerm
+      let (term, time) = (running.engine.lastTerm, running.engine.time)
       let index = try running.engine.append(payload.span, term: term).index
-      entry = Entry(index: index, term: term, payload: payload)
+      entry = Entry(index: index, term: term, time: time, payload: payload)
     } catch {
       // Allow `outOfRange`, because the fuzzer can forge a log whose last index is already the
       // maximum.
