@@ -16,7 +16,12 @@ extension RuntimeCluster {
     try waitForTasks()
     startTask("convergence check") { [self] in
       let deadline = nodes.now + Self.livenessTimeout / 2
-      while oracle.isPassing, let obstacle = await checkConvergence(by: deadline) {
+      var hasDeleted = false
+      while oracle.isPassing, let obstacle = await checkConvergence() {
+        if nodes.now > deadline - .seconds(10), !hasDeleted, await doesPaddingDelayPromotion() {
+          hasDeleted = true
+          _ = await workload.write(on: lastLeader!, of: self)
+        }
         if nodes.now > deadline { oracle.recordViolation("no convergence: \(obstacle)") }
         await tasks.sleep(for: .milliseconds(100))
       }
@@ -50,12 +55,11 @@ extension RuntimeCluster {
   /// Writes through every member, and then reads the entire state of every member.
   ///
   /// - Returns: The reason why the cluster has not converged, or nil if it has.
-  private func checkConvergence(by deadline: Duration) async -> String? {
+  private func checkConvergence() async -> String? {
     guard let leader = lastLeader, let status = try? await nodes[leader].status(),
       status.role == .leader
     else { return "there is no leader" }
-    let storage = try? await nodes[leader].storage()
-    if storage?.repackedBytes ?? 0 > 0 { oracle.count(.repack) }
+    if (try? await nodes[leader].storage()?.repackedBytes) ?? 0 > 0 { oracle.count(.repack) }
     let members = status.members
     // Write only after the membership change. A joining node is rightly not promoted while entries
     // arrive faster than it stores them, and with small segments a slow disk stores few per second.
@@ -63,14 +67,6 @@ extension RuntimeCluster {
       let progress = status.peers.first { $0.id == member.id }
       let own = try? await nodes[member.id].status()
       oracle.note("node \(member.id): \(own as Any)")
-      // A full node is not promoted either, and padding can make its log 1.5 times as large as the
-      // leader's. If that explains the wait, the deletion before a write must end it.
-      if nodes.now > deadline - .seconds(10), let storage, let threshold = storage.thresholdBytes,
-        storage.liveBytes * 3 / 2 > threshold,
-        (try? await nodes[member.id].storage()?.isDiskFull) == true
-      {
-        _ = await workload.write(on: leader, of: self)
-      }
       return "node \(member.id) is still \(member.suffrage): \(progress as Any)"
     }
     for member in members {
@@ -88,6 +84,24 @@ extension RuntimeCluster {
     // On a slow network, a retention policy can expire the new entries between two of the reads.
     await tasks.sleep(for: .seconds(2))
     return await compareStates(of: members)
+  }
+
+  /// Returns whether a joining node has caught up and is full, a quorum is not, and the padding that
+  /// repacking leaves can explain the difference. Its promotion then rightly waits for a deletion.
+  private func doesPaddingDelayPromotion() async -> Bool {
+    guard let leader = lastLeader, let status = try? await nodes[leader].status(),
+      let id = status.members.first(where: { $0.suffrage == .joining })?.id,
+      (try? await nodes[id].status())?.applied == status.commit,
+      let own = try? await nodes[id].storage(), let threshold = own.thresholdBytes, own.isDiskFull,
+      own.liveBytes > threshold - SmallDisks.stepBytes / 2,
+      own.paddingBytes <= SmallDisks.stepBytes / 4
+    else { return false }
+    var surplus = 0
+    for voter in status.members where voter.suffrage.votes {
+      guard let other = try? await nodes[voter.id].storage() else { return false }
+      surplus += !other.isDiskFull && own.liveBytes <= other.liveBytes * 3 / 2 ? 1 : -1
+    }
+    return surplus > 0
   }
 
   private func compareStates(of members: [Member]) async -> String? {
