@@ -121,6 +121,8 @@ package struct SpaceBudget: Sendable {
   private let segments: [Segment]
   /// The space that remains after the next snapshot has been written.
   private let (quotaFree, diskFree): (Int, Int)
+  /// The room for a leader's snapshot on the measured disk, beside the log and without it.
+  private let incomingRoom: (withLog: Int, withoutLog: Int)
 
   /// Returns the step, and thus the largest segment, for a disk, a quota or an amount of data.
   package static func stepBytes(of capacity: Int, atLeast minimum: Int) -> Int {
@@ -145,6 +147,8 @@ package struct SpaceBudget: Sendable {
     let excess = max((largest?.cleaningBytes(step: step) ?? 0) - 5 * step / 2, 0)
     let log = usage.overheadBytes + total(.retained) + released + unapplied + excess
     let (newest, next) = (usage.snapshotBytes, usage.nextSnapshotBytes ?? 0)
+    let spare = usage.measuredCapacity - usage.overheadBytes - newest
+    incomingRoom = (spare - total(.retained) - released - unapplied - 3 * diskStep, spare)
     // A full node repays only what exceeds its goal, which it could otherwise never reach.
     overdraftBytesMax = max(log + (usage.wasFull ? 9 : 7) * step - quota, 0)
     let overdraft = min(usage.overdraftBytes, overdraftBytesMax)
@@ -260,6 +264,11 @@ package struct SpaceBudget: Sendable {
   /// archive, or in case of corruption.
   package func fits(logBytes: Int, snapshotBytes: Int = 0) -> Bool {
     min(quotaFree, diskFree - snapshotBytes) - logBytes >= 3 * report.stepBytes
+  }
+
+  /// Returns whether a leader's snapshot of this size needs the space of the log, and would then fit.
+  package func mustDeleteLog(forSnapshotBytes bytes: Int) -> Bool {
+    bytes > incomingRoom.withLog && bytes < incomingRoom.withoutLog
   }
 
   /// Returns whether the disk stays below the threshold if the node quarantines a snapshot and eight

@@ -492,6 +492,26 @@ def add_large_strings(leader):
     leader.call("RAFT", "SNAPSHOT")
 
 
+@pytest.mark.parametrize("is_needed", [True, pytest.param(False, marks=pytest.mark.extended)])
+def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, is_needed):
+    network.create(3, volume_bytes=96 * MIB)
+    leader = network.start().leader()
+    follower, other = (node for node in network if node is not leader)
+    fill(leader, lambda: [("XADD", "jobs", "*", "f", os.urandom(200_000))])
+    assert follower.call("XLEN", "jobs") > 300
+    follower.kill()
+    leader.call("DEL", "jobs")
+    wait_for_space(leader)
+    count = fill(leader, lambda: [("SET", os.urandom(8), os.urandom(200_000))])
+    leader.call("RAFT", "SNAPSHOT")
+    if is_needed:
+        other.kill()
+    follower.start()
+    network.wait_until(lambda: follower.try_call("DBSIZE") == count + 1, "the follower")
+    follower.call("FLUSHALL")
+    wait_for_space(follower)
+
+
 def test_follower_without_room_for_a_snapshot_says_so_and_fails_a_comparison(network):
     network.create(3, volume_bytes=48 * MIB)
     leader = network.start().leader()

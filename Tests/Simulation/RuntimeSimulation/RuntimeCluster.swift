@@ -16,8 +16,9 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
   /// Whether the clients may start new requests.
   private var hasLoad = true
   private var areDisksEnlarged = false
-  /// The nodes whose disks are four times as large as planned.
+  /// The nodes whose disks are `diskFactor` times as large as planned.
   var largeDisks: [NodeID] = []
+  var diskFactor = 4
   /// If set, `randomNode` chooses among these nodes instead of all.
   var clientTargets: [NodeID]?
   /// The number of crashes that `advance` has yet to cause.
@@ -198,7 +199,7 @@ final class RuntimeCluster<Clients: Workload>: @unchecked Sendable {
 
   private func limitDisk(of node: NodeID) {
     let capacity = plan.disks?.capacity(of: node, isEnlarged: areDisksEnlarged)
-    nodes[diskOf: node].capacity = capacity.map { largeDisks.contains(node) ? 4 * $0 : $0 }
+    nodes[diskOf: node].capacity = capacity.map { largeDisks.contains(node) ? diskFactor * $0 : $0 }
   }
 
   func didStart(_ node: NodeID) {

@@ -202,6 +202,14 @@ import Testing
     #expect(report.admission(of: .deletion, bytes: 100) == expected)
   }
 
+  @Test(arguments: [(17, false), (18, true), (59, true), (60, false)])
+  func logYieldsOnlyToASnapshotThatNeedsItsSpaceAndThenFits(steps: Int, expected: Bool) {
+    let budget = budget(live: log(live: 40), isQuota: false) {
+      ($0.snapshotBytes, $0.measuredCapacity) = (4 * Self.step, 64 * Self.step)
+    }
+    #expect(budget.mustDeleteLog(forSnapshotBytes: steps * Self.step) == expected)
+  }
+
   @Test(arguments: [(56, SpaceReport.Admission.accept), (57, .full)])
   func largeStoredReplyLeavesAStepAboveTheFloor(live: Int, expected: SpaceReport.Admission) {
     let report = budget(live: log(live: live), isQuota: false).report

@@ -161,6 +161,28 @@ import Testing
 
   // MARK: Catching up
 
+  @Test func followerThatMadeRoomForASnapshotRemembersWhatItLacks() throws {
+    let fixture = try SingleNodeFixture(peers: [leader])
+    fixture.firstRetained = 5
+    try installSnapshot(on: fixture)
+    try append(5...12, to: fixture)
+    fixture.step(.capacityMeasured(64 << 20))
+    var (info, file) = try fixture.makeSnapshotFile(
+      at: SnapshotName(index: 30, term: 1), Bytes("state"))
+    info.bytes = 60 << 20
+    let chunk = FileChunk(
+      file: .snapshot(info), offset: 0, bytes: file.count,
+      epoch: ReplicationEpoch(boot: fixture.node.boot), firstContactIndex: 10)
+    #expect(fixture.node.lacksRetainedEntries == false)
+    fixture.deliver(.chunk(chunk), from: leader, term: 1, chunk: file)
+    #expect(fixture.node.firstIndex == 11 && fixture.snapshotRequestCount == 1)
+    fixture.takeSnapshot(Bytes("state"), at: 12)
+    try fixture.reopen()
+    #expect(fixture.node.firstIndex == 13 && fixture.node.lossRecord == nil)
+    #expect(fixture.node.lacksRetainedEntries == true)
+    #expect(try QuorumRecovery(from: fixture.disk).retainedLoss == Loss(5...12))
+  }
+
   @Test func followerRestartsBehindSnapshotAndCatchesUp() throws {
     let fixture = try SingleNodeFixture(peers: [leader])
     try installSnapshot(on: fixture)

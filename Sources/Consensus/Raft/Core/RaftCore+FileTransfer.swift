@@ -80,6 +80,11 @@ extension RaftCore {
       previous: segment.previous.index, hint: log.rejectionHint(for: segment.previous))
   }
 
+  /// The file that is partly received, if any.
+  package var partialTransfer: UID? {
+    server.incomingTransfer.flatMap { $0.isSubmitted ? nil : $0.file.uid }
+  }
+
   /// A partly received file whose entries arrive in another way, as from the next leader.
   package var obsoleteTransfer: UID? {
     guard let transfer = server.incomingTransfer, !transfer.isSubmitted else { return nil }

@@ -347,10 +347,12 @@ extension Node {
 
   /// Returns the boundary of a snapshot at `index`, which must be in the log. `firstRetained` comes
   /// from the application, so it is clamped between the previous boundary and the snapshot.
+  ///
+  /// If retained entries have been compacted, the previous boundary stays, so that the snapshot
+  /// shows that it is incomplete without them.
   private func boundary(at index: LogIndex, firstRetained: LogIndex?) -> LogPosition {
-    let terms = core.terms
-    let earliest = max(terms.firstIndex, (snapshots.newest?.boundary.index ?? 0) + 1)
-    let boundary = min(max(firstRetained ?? .max, earliest) - 1, index)
-    return LogPosition(term: terms.term(at: boundary)!, index: boundary)
+    let previous = snapshots.newest?.boundary ?? LogPosition()
+    let boundary = min(max(firstRetained ?? .max, previous.index + 1) - 1, index)
+    return core.terms.term(at: boundary).map { LogPosition(term: $0, index: boundary) } ?? previous
   }
 }

@@ -536,8 +536,11 @@ extension Node {
   /// The log index of the active configuration.
   package var configurationIndex: LogIndex { core.configurationIndex }
   package var committedConfigurationIndex: LogIndex { core.committedConfigurationIndex }
-  /// Whether the log may already lack entries that the state before a received snapshot retains.
-  package var isInstallationStalled: Bool { receiver.isInstalling && diskFull != nil }
+  /// Whether the log may lack entries that the state retains, until the node has caught up.
+  package var lacksRetainedEntries: Bool {
+    receiver.isInstalling
+      ? diskFull != nil : firstIndex - 1 > max(releasedIndex, snapshots.newest?.boundary.index ?? 0)
+  }
   /// The last durable index, excluding entries that a pending truncation or snapshot installation
   /// will remove.
   package var durableIndex: LogIndex { min(core.durableIndex, engine.lastIndex) }

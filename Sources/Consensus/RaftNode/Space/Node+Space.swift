@@ -24,7 +24,7 @@ struct SpaceState {
   var headroomBytes = 0
   /// The snapshot that a leader has last tried to send, until the node has applied its entries. The
   /// files that can yield to it must not return between two attempts.
-  fileprivate var incomingSnapshot: (index: LogIndex, bytes: Int) = (0, 0)
+  fileprivate var incomingSnapshot: (index: LogIndex, boundary: LogIndex, bytes: Int) = (0, 0, 0)
   /// Whether a snapshot has run out of space, and no measurement has shown room for one.
   var lacksRoomForSnapshot = false
   /// Whether the writes that are being retried failed on the disk, or at a limit that will not move.
@@ -79,7 +79,7 @@ extension Node {
     return isOwn ? "its disk is full" : "a member that the quorum needs has a full disk"
   }
   private var snapshotShortage: String? {
-    let (index, bytes) = space.incomingSnapshot
+    let (index, _, bytes) = space.incomingSnapshot
     guard max(snapshotIndex ?? 0, applied) < index, fileBytes + bytes > space.capacity ?? .max
     else { return nil }
     return "the disk has no room for the leader's snapshot of \(bytes) bytes; add space"
@@ -96,9 +96,19 @@ extension Node {
   /// The estimated size of the log and the published snapshots.
   package var fileBytes: Int { engine.diskBytes + newestSnapshotBytes + snapshots.olderBytes }
 
-  /// Whether another group, `segmentToShrink` or a lost entry waits for the compaction after a snapshot.
+  /// The last entry that must make room for the leader's snapshot, or 0. The local state may still
+  /// retain it, but the boundary of that snapshot proves that a committed entry has released it.
+  private var displacedIndex: LogIndex {
+    let (index, boundary, bytes) = space.incomingSnapshot
+    guard applied < index, budget.mustDeleteLog(forSnapshotBytes: bytes) else { return 0 }
+    return min(boundary, applied, durableIndex)
+  }
+
+  /// Whether another group, `segmentToShrink`, `displacedIndex` or a lost entry waits for the
+  /// compaction after a snapshot.
   var owesSnapshot: Bool {
     isReleasingSpace && snapshotIndex ?? 0 < space.release.index
+      || snapshotIndex ?? 0 < displacedIndex
       || engine.shrinksStart && snapshots.newest?.boundary.index ?? 0 < releasedIndex
       || repairer.hasLostEntry
         && lostEntry.map { !$0.isRetained && snapshots.newest?.boundary.index ?? 0 < $0.index }
@@ -306,7 +316,7 @@ extension Node {
       !snapshots.isTaking
     {
       // A local snapshot may have failed only because both did not fit.
-      space.incomingSnapshot = (0, 0)
+      space.incomingSnapshot = (0, 0, 0)
       schedule.allowRetry()
     }
     let usage = measureSpace()
@@ -440,6 +450,14 @@ extension Node {
       failTransfer(uid)
       space.incomingSnapshot.index = 0
     }
+    let displaced = displacedIndex
+    if displaced >= firstIndex {
+      step(.compact(through: displaced))
+      // The transfer would take the space of the local snapshot. The leader repeats it.
+      if snapshotIndex ?? 0 < displaced, takesSnapshots, let uid = core.partialTransfer {
+        failTransfer(uid)
+      }
+    }
     let (wasHolding, isNearlyFull) = (sender.isHolding, diskFull != nil || !allFilesFit)
     sender.updateHold(within: space, bytesKept: schedule.policy.bytesKept, &state)
     compact(on: .spaceCheck(isNearlyFull: isNearlyFull || engine.shrinksStart))
@@ -449,7 +467,9 @@ extension Node {
     }
     let wasYielding = space.isYielding
     space.isYielding = (wasYielding || isNearlyFull) && isDeletingFiles
-    if isLowOnSpace || wasYielding || wasHolding || sender.isHolding { takeSnapshotIfDue() }
+    if isLowOnSpace || wasYielding || wasHolding || sender.isHolding || displaced > 0 {
+      takeSnapshotIfDue()
+    }
   }
 
   /// Gives all space that the log can spare to the snapshot that is about to be written.
@@ -467,7 +487,8 @@ extension Node {
 
   /// Makes the headroom and the files that the node can do without yield to a leader's snapshot.
   mutating func makeSpace(forIncoming snapshot: SnapshotInfo) {
-    (space.incomingSnapshot, space.bytesUntilCheck) = ((snapshot.position.index, snapshot.bytes), 0)
+    space.incomingSnapshot = (snapshot.position.index, snapshot.boundary.index, snapshot.bytes)
+    space.bytesUntilCheck = 0
   }
 
   /// See `NodeEvent.releaseSpace`. Repeated requests cause at most one snapshot in ten seconds.

@@ -49,7 +49,7 @@ final class CommitSubscriptions: @unchecked Sendable {
     guard !context.stage.isStopped else { return reply.fail(.stopped) }
     guard let member = context.stage.member else { return awaitCommit(request) }
     let (first, last) = (member.node.firstIndex, min(request.last, member.applyScheduler.target))
-    if index < first, request.deadline != nil, member.node.isInstallationStalled {
+    if index < first, request.deadline != nil, member.node.lacksRetainedEntries {
       return reply.fail(.notReplicating)
     }
     guard index >= first else { return reply.fail(.trimmed(index, firstIndex: first)) }

@@ -364,7 +364,11 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
       if disks.isQuota, !disks.hasSmallerDisk, !disks.hasLargerDisk, random.oneIn(3) {
         await lowerQuota(of: members, cluster, &random)
       }
-      guard !disks.isQuota, random.oneIn(4) else { return }
+      guard !disks.isQuota else { return }
+      guard random.oneIn(4) else {
+        guard !disks.hasSmallerDisk, random.oneIn(3) else { return }
+        return await replaceRecordsDuringOutage(on: node, of: cluster, &random)
+      }
       await cluster.outgrowOneDisk(beside: node, isNeeded: random.oneIn(2)) { small in
         kept = [:]
         await send([["DEL", "kept"]], to: node)
@@ -381,6 +385,39 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
         return true
       }
     }
+  }
+
+  /// Replaces records by strings while a full member is away. Its disk is as large as the others, so
+  /// it must catch up, although it cannot hold both its records and the leader's snapshot.
+  private func replaceRecordsDuringOutage(
+    on node: NodeID, of cluster: Cluster, _ random: inout SplitMix64
+  ) async {
+    guard let (absent, others) = await cluster.smallVoter(beside: node) else { return }
+    // On the usual disks, the margin alone has room for any snapshot.
+    await cluster.enlarge(cluster.nodes.nodes, by: 2)
+    func fill(_ command: (String) -> [String]) async {
+      for _ in 0..<200 where oracle.isPassing {
+        let reply = await send([command(random.text(bytes: 50_000))], to: node, mayBeFull: true)[0]
+        if reply?.isError("MISCONF") == true { break }
+      }
+    }
+    await fill { ["XADD", "jobs", "*", "f", $0] }
+    if random.oneIn(2) { await cluster.takeSnapshots() }
+    cluster.nodes.isolate(absent)
+    (kept, mayBeFull) = ([:], true)
+    await cluster.require("writes do not resume without node \(absent)") {
+      guard case .integer? = await send([["DEL", "kept"]], to: node)[0] else { return false }
+      return await write(on: node, of: cluster)
+    }
+    await fill {
+      stringCount += 1
+      return ["SET", "s\(stringCount)", $0]
+    }
+    mayBeFull = true
+    await cluster.takeSnapshots()
+    cluster.nodes.heal()
+    if random.oneIn(3) { await cluster.crashRepeatedly() }
+    await cluster.requireCatchUp(of: absent, without: random.oneIn(2) ? others : [])
   }
 
   private func delaySnapshots(on host: SimulatedHost) {
@@ -536,25 +573,38 @@ extension RuntimeCluster {
   /// returns whether it has deleted all data again. The member must then catch up without further
   /// writes, and accept new ones. If it `isNeeded`, others fail until the quorum depends on it.
   func outgrowOneDisk(beside node: NodeID, isNeeded: Bool, _ body: (NodeID) async -> Bool) async {
+    guard let (small, others) = await smallVoter(beside: node) else { return }
+    await enlarge(nodes.nodes.filter { $0 != small }, by: 4)
+    guard await body(small) else { return }
+    await tasks.sleep(for: .seconds(1))
+    await requireCatchUp(of: small, without: isNeeded ? others : [])
+  }
+
+  /// Returns a voter with the usual disk, and others without which every quorum includes it.
+  fileprivate func smallVoter(beside node: NodeID) async -> (NodeID, [NodeID])? {
     let status = try? await nodes[node].status()
     guard let voters = status?.members.filter(\.suffrage.votes).map(\.id), voters.count >= 3,
       let small = voters.first(where: {
         $0 != node && nodes[diskOf: $0].capacity == plan.disks!.bytes
       })
-    else { return }
-    largeDisks = nodes.nodes.filter { $0 != small }
+    else { return nil }
+    return (small, Array(voters.filter { $0 != small }.prefix((voters.count - 1) / 2)))
+  }
+
+  fileprivate func enlarge(_ disks: [NodeID], by factor: Int) async {
+    (largeDisks, diskFactor) = (disks, factor)
     limitDisks(areEnlarged: true)
     taskAllowance += .seconds(30)
     await tasks.sleep(for: .seconds(1))
-    guard await body(small) else { return }
-    await tasks.sleep(for: .seconds(1))
-    let failing = voters.filter { $0 != small }.prefix(isNeeded ? (voters.count - 1) / 2 : 0)
-    for node in failing { nodes.isolate(node) }
-    await require("node \(small) does not catch up after all data was deleted") {
-      (try? await workload.readState(of: nodes[small], oracle)) != nil
+  }
+
+  fileprivate func requireCatchUp(of node: NodeID, without failing: [NodeID]) async {
+    for other in failing { nodes.isolate(other) }
+    await require("node \(node) does not catch up, although the data fits on its disk") {
+      (try? await workload.readState(of: nodes[node], oracle)) != nil
     }
-    await require("writes do not resume on the smallest disk") {
-      await workload.write(on: small, of: self)
+    await require("writes do not resume on node \(node)") {
+      await workload.write(on: node, of: self)
     }
     nodes.heal()
   }
