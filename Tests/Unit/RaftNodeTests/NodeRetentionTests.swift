@@ -181,6 +181,11 @@ import Testing
     #expect(fixture.node.firstIndex == 13 && fixture.node.lossRecord == nil)
     #expect(fixture.node.lacksRetainedEntries == true)
     #expect(try QuorumRecovery(from: fixture.disk).retainedLoss == Loss(5...12))
+    // Another leader still has the entry that releases them.
+    fixture.firstRetained = 13
+    try append(13...13, to: fixture)
+    #expect(fixture.node.lacksRetainedEntries == false)
+    #expect(fixture.snapshotRequestCount == 2)
   }
 
   @Test func followerRestartsBehindSnapshotAndCatchesUp() throws {

@@ -105,14 +105,13 @@ extension Node {
   }
 
   /// Whether another group, `segmentToShrink`, `displacedIndex` or a lost entry waits for the
-  /// compaction after a snapshot.
+  /// compaction after a snapshot, or only the newest snapshot still needs some compacted entries.
   var owesSnapshot: Bool {
-    isReleasingSpace && snapshotIndex ?? 0 < space.release.index
-      || snapshotIndex ?? 0 < displacedIndex
-      || engine.shrinksStart && snapshots.newest?.boundary.index ?? 0 < releasedIndex
-      || repairer.hasLostEntry
-        && lostEntry.map { !$0.isRetained && snapshots.newest?.boundary.index ?? 0 < $0.index }
-          == true
+    let (last, boundary) = (snapshotIndex ?? 0, snapshots.newest?.boundary.index ?? 0)
+    return isReleasingSpace && last < space.release.index || last < displacedIndex
+      || boundary < firstIndex - 1 && firstIndex - 1 <= releasedIndex
+      || engine.shrinksStart && boundary < releasedIndex
+      || repairer.hasLostEntry && lostEntry.map { !$0.isRetained && boundary < $0.index } == true
   }
 
   /// Whether the next start would have to replay a corrupt entry, whose effect now exists only in

@@ -207,9 +207,12 @@ struct RecoverQuorum: RaftlogCommand {
       try StandardOutput.line("stale to accept     \(range), not known to be committed")
     }
     if let loss = recovery.retainedLoss {
-      try StandardOutput.line(
-        "loss to accept      retained \(loss), because the last of them is unreadable; to keep "
-          + "the others, start the cluster and delete only that record with XDEL")
+      let reason =
+        recovery.boundary == recovery.survivor.log.boundary
+        ? "the node has compacted them, and lacks the later entry that released them"
+        : "the last of them is unreadable; to keep the others, start the cluster and delete only "
+          + "that record with XDEL"
+      try StandardOutput.line("loss to accept      retained \(loss), because \(reason)")
     }
     if let loss = recovery.loss {
       let reason = recovery.openEndedLossReason ?? "entry \(loss.first) is unreadable"
