@@ -492,21 +492,32 @@ def add_large_strings(leader):
     leader.call("RAFT", "SNAPSHOT")
 
 
-@pytest.mark.parametrize("is_needed", [True, pytest.param(False, marks=pytest.mark.extended)])
-def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, is_needed):
+@pytest.mark.parametrize("damage", [None, "bit", "watermark", "first", "last"])
+def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, damage):
     network.create(3, volume_bytes=96 * MIB)
     leader = network.start().leader()
     follower, other = (node for node in network if node is not leader)
     fill(leader, lambda: [("XADD", "jobs", "*", "f", os.urandom(200_000))])
     assert follower.call("XLEN", "jobs") > 300
     follower.kill()
+    segments = follower.log.segments()
+    if damage == "bit":
+        overwrite(segments[2], 100_000, b"flip")
+    elif damage == "watermark":
+        (follower.log.path / damage).unlink()
+    elif damage:
+        segments[2 if damage == "first" else -1].unlink()
     leader.call("DEL", "jobs")
     wait_for_space(leader)
     count = fill(leader, lambda: [("SET", os.urandom(8), os.urandom(200_000))])
-    leader.call("RAFT", "SNAPSHOT")
-    if is_needed:
-        other.kill()
+    for node in leader, other:
+        node.call("RAFT", "SNAPSHOT")
+    # A new leader does not know which of the follower's entries are committed.
+    leader.call("RAFT", "TRANSFER", other.id)
+    leader.kill()
     follower.start()
+    if damage == "last":  # It may not vote.
+        leader.start()
     network.wait_until(lambda: follower.try_call("DBSIZE") == count + 1, "the follower")
     follower.call("FLUSHALL")
     wait_for_space(follower)

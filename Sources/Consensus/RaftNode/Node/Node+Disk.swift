@@ -23,6 +23,7 @@ extension Node {
     if let error = failure?.error {
       handleSnapshotError(error)
       snapshotJobFailed(purpose, error)
+      if error.isOutOfSpace { deleteUnappliableSegments() }
     } else {
       snapshotJobSucceeded(purpose)
     }

@@ -87,7 +87,8 @@ struct ConfigurationRepair: ~Copyable {
 // added it. That log may not fit on its disk.
 extension Node {
   private var needsInitialConfiguration: Bool {
-    budget.needsSnapshot && firstIndex == 1 && core.initialConfiguration?.members.isEmpty == true
+    (budget.needsSnapshot || owesSnapshot) && firstIndex == 1
+      && core.initialConfiguration?.members.isEmpty == true
   }
 
   mutating func requestInitialConfigurationIfNeeded() {

@@ -453,7 +453,9 @@ extension Node {
     if displaced >= firstIndex {
       step(.compact(through: displaced))
       // The transfer would take the space of the local snapshot. The leader repeats it.
-      if snapshotIndex ?? 0 < displaced, takesSnapshots, let uid = core.partialTransfer {
+      if snapshotIndex ?? 0 < displaced, takesSnapshots, core.snapshotMetadata(at: applied) != nil,
+        let uid = core.partialTransfer
+      {
         failTransfer(uid)
       }
     }
@@ -488,6 +490,16 @@ extension Node {
   mutating func makeSpace(forIncoming snapshot: SnapshotInfo) {
     space.incomingSnapshot = (snapshot.position.index, snapshot.boundary.index, snapshot.bytes)
     space.bytesUntilCheck = 0
+  }
+
+  /// Deletes the released segments that this node cannot apply, and so cannot compact, after the
+  /// leader's snapshot has not fit. Until it is installed, they are missing like any lost file.
+  mutating func deleteUnappliableSegments() {
+    let (index, boundary, bytes) = space.incomingSnapshot
+    guard applied < index, budget.mustDeleteLog(forSnapshotBytes: bytes),
+      applied >= min(core.commitIndex, durableIndex) || isBlockedByLostEntry
+    else { return }
+    state.engine.deleteFiles(after: min(applied, core.commitIndex), through: boundary)
   }
 
   /// See `NodeEvent.releaseSpace`. Repeated requests cause at most one snapshot in ten seconds.

@@ -401,8 +401,13 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
         if reply?.isError("MISCONF") == true { break }
       }
     }
+    // Under a production policy, the whole log can follow the last snapshot.
+    let file = DirectoryEvidence.FileNames.takenSnapshot
+    let fault = SimulatedFault.uncreatable(file: file, errno: Errno.ioError.rawValue)
+    let losesFile = random.oneIn(2)
+    if losesFile || random.oneIn(2) { cluster.nodes[diskOf: absent].faults.append(fault) }
     await fill { ["XADD", "jobs", "*", "f", $0] }
-    if random.oneIn(2) { await cluster.takeSnapshots() }
+    await cluster.takeSnapshots()
     cluster.nodes.isolate(absent)
     (kept, mayBeFull) = ([:], true)
     await cluster.require("writes do not resume without node \(absent)") {
@@ -415,6 +420,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     }
     mayBeFull = true
     await cluster.takeSnapshots()
+    if losesFile { await cluster.restartWithoutOneFile(absent, &random) }
+    cluster.nodes[diskOf: absent].faults.removeAll()
     cluster.nodes.heal()
     if random.oneIn(3) { await cluster.crashRepeatedly() }
     await cluster.requireCatchUp(of: absent, without: random.oneIn(2) ? others : [])
@@ -462,7 +469,7 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   private func lowerQuota(of members: [NodeID], _ cluster: Cluster, _ random: inout SplitMix64)
     async
   {
-    let restart = cluster.restartGracefully
+    func restart(_ node: NodeID) async { await cluster.restartGracefully(node) }
     func fill(requests: Int) async {
       for _ in 0..<requests where oracle.isPassing {
         guard await append(to: members.last!, &random) else { break }
@@ -527,12 +534,28 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
 }
 
 extension RuntimeCluster {
-  fileprivate func restartGracefully(_ node: NodeID) async {
+  fileprivate func restartGracefully(_ node: NodeID, heals: Bool = true) async {
     let old = nodes[node]
     old.stop()
     await require("node \(node) does not restart") { nodes[node] !== old }
-    nodes.heal()
+    if heals { nodes.heal() }
     await tasks.sleep(for: .seconds(1))
+  }
+
+  /// Restarts a node that then cannot apply its log, for lack of a segment or of the commit index.
+  fileprivate func restartWithoutOneFile(_ node: NodeID, _ random: inout SplitMix64) async {
+    let disk = nodes[diskOf: node]
+    let segments = (try? await nodes[node].storage())?.segments.dropLast(2).prefix(8) ?? []
+    guard let first = segments.randomElement(using: &random)?.firstIndex,
+      let segment = try? disk.list().first(where: { SegmentName($0.name)?.firstIndex == first })
+    else { return }
+    let name = random.pick([segment.name, WatermarkRecord.fileName])
+    oracle.note("node \(node) loses \(name)")
+    try? disk.remove(name)
+    if let leader = lastLeader, leader != node, random.oneIn(2) {
+      await restartGracefully(leader, heals: false)
+    }
+    await restartGracefully(node)
   }
 
   /// Repeats a useless deletion while some members cannot write snapshots, and may restart those.
