@@ -55,7 +55,9 @@ struct Salvage: InspectCommand {
     }
     if to != "-" { try Self.finish(target, name: to) }
     // Also report losses that did not show up as gaps during the read.
-    let losses = try Self.lostWithSnapshot(original) + original.knownLosses()
+    let losses =
+      try Self.lostWithSnapshot(original) + original.knownLosses()
+      + [salvager.compactedLoss].compactMap(\.self)
     tally.report(
       Loss.remainder(of: losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
     let doubts = try original.doubts()
