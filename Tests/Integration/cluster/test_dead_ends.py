@@ -492,7 +492,7 @@ def add_large_strings(leader):
     leader.call("RAFT", "SNAPSHOT")
 
 
-@pytest.mark.parametrize("damage", [None, "bit", "watermark", "first", "last"])
+@pytest.mark.parametrize("damage", [None, "bit", "watermark", "segment"])
 def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, damage):
     network.create(3, volume_bytes=96 * MIB)
     leader = network.start().leader()
@@ -506,7 +506,7 @@ def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, 
     elif damage == "watermark":
         (follower.log.path / damage).unlink()
     elif damage:
-        segments[2 if damage == "first" else -1].unlink()
+        segments[2].unlink()
     leader.call("DEL", "jobs")
     wait_for_space(leader)
     count = fill(leader, lambda: [("SET", os.urandom(8), os.urandom(200_000))])
@@ -516,11 +516,40 @@ def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, 
     leader.call("RAFT", "TRANSFER", other.id)
     leader.kill()
     follower.start()
-    if damage == "last":  # It may not vote.
-        leader.start()
     network.wait_until(lambda: follower.try_call("DBSIZE") == count + 1, "the follower")
     follower.call("FLUSHALL")
     wait_for_space(follower)
+
+
+@pytest.mark.parametrize("has_lost_tail", [False, True])
+def test_follower_keeps_entries_that_only_it_and_the_leader_may_have(network, has_lost_tail):
+    network.create(3, volume_bytes=96 * MIB)
+    leader = network.start().leader()
+    follower, other = (node for node in network if node is not leader)
+    other.stop()
+    call_each(leader, [("SET", i % 60, os.urandom(200_000)) for i in range(120)])
+    follower.stop()
+    leader.call("RAFT", "SNAPSHOT")
+    # The leader compacts its log when it is short of space.
+    (leader.volume / "ballast").write_bytes(bytes(shutil.disk_usage(leader.volume).free - 4 * MIB))
+    network.wait_until(lambda: int(leader.status()["first"]) > 120, "a compaction")
+    (leader.volume / "ballast").unlink()
+    segments = follower.log.segments()
+    if has_lost_tail:
+        segments.pop().unlink()
+        segments.pop().unlink()
+        other.start()  # The follower may not vote, and cannot know what this node has.
+    else:
+        overwrite(segments[1], 100_000, b"flip")
+    (follower.log.path / "headroom").unlink(missing_ok=True)
+    ballast = follower.volume / "ballast"
+    ballast.write_bytes(bytes(shutil.disk_usage(follower.volume).free - 6 * MIB))
+    follower.start()
+    network.wait_until(lambda: "snapshot.received.tmp" in follower.stderr, "a failed transfer")
+    time.sleep(2)
+    assert all(segment.exists() for segment in segments[3:-1])
+    ballast.unlink()
+    network.wait_until(lambda: follower.try_call("DBSIZE") == 60, "the follower")
 
 
 def test_follower_without_room_for_a_snapshot_says_so_and_fails_a_comparison(network):

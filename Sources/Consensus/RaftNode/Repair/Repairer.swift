@@ -294,6 +294,12 @@ struct Repairer: ~Copyable {
       segments.advance(to: .waiting(until: nil))
     case (.scrubbing, .success(.corrupt(let fault, let missing, let partial, let fetched))):
       reportCorruption(fault.description, missing, fetched: fetched, &node)
+      // A missing file is often one of many, and the state machine would find only one per second.
+      if case .fileMissing = fault, let last = missing.last?.upperBound,
+        let next = node.engine.segment(containing: last + 1)
+      {
+        segments.enqueue(next)
+      }
       guard isActive else {
         return startRepair(RepairFetch(missing: missing, partial: partial), &node)
       }

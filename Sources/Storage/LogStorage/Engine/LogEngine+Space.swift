@@ -113,12 +113,9 @@ extension LogEngine {
     cleaner.delete(temporaryFile: Headroom.fileName)
   }
 
-  /// Deletes the files of the ended segments in this range, but leaves them in the manifest.
-  package mutating func deleteFiles(after index: LogIndex, through last: LogIndex) {
-    guard !isClosing, !cleaner.hasWork else { return }
-    for segment in manifest.segments where segment.firstIndex > index {
-      if segment.end?.index ?? .max <= last { cleaner.delete(temporaryFile: segment.fileName) }
-    }
+  /// Deletes the files of ended segments, but leaves them in the manifest.
+  package mutating func deleteFiles(of segments: [SegmentRecord]) {
+    for segment in segments where !isClosing { cleaner.delete(temporaryFile: segment.fileName) }
   }
 
   /// Limits the size of new segments, but not to less than the initial size.

@@ -209,7 +209,7 @@ struct RecoverQuorum: RaftlogCommand {
     if let loss = recovery.retainedLoss {
       let reason =
         recovery.boundary == recovery.survivor.log.boundary
-        ? "the node has compacted them, and lacks the later entry that released them"
+        ? "the node has compacted them, and lacks the later entries that moved or deleted them"
         : "the last of them is unreadable; to keep the others, start the cluster and delete only "
           + "that record with XDEL"
       try StandardOutput.line("loss to accept      retained \(loss), because \(reason)")
