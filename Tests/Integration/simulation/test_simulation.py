@@ -73,6 +73,8 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=163009795", "--small-disks")
     # Padding fills only the joining node, so its promotion waits for a deletion.
     simulate("runtime", "--seed=165001423", "--small-disks")
+    # Clients fill the disk while the lane that measures it is stalled from the start.
+    simulate("runtime", "--seed=168002568", "--small-disks")
     # A follower's released records, which it cannot apply, leave no room for the leader's snapshot.
     simulate("runtime", "--seed=13", "--clients=streams", "--small-disks")
 

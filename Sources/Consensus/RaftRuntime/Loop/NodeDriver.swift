@@ -121,7 +121,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
         $0, group: group, host: host, directory: io.directory, applier: applier,
         reporter: ArchiveReporter(options, $0), context: self)
     }
-    return OpenMember(
+    let capacity = sharedHost == nil ? io.directory.measureCapacity(estimate: node.fileBytes) : nil
+    let member = OpenMember(
       node,
       applyScheduler: ApplyScheduler(
         applier, applied: applied, host: host, io: io, reporter: reporter, context: self,
@@ -138,6 +139,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
       versions: VersionCoordinator(
         applier, host: host, peers: peers, proposals: proposals, context: self),
       archiver: archiver)
+    member.openingCapacity = capacity
+    return member
   }
 
   private func run(_ member: OpenMember) {
@@ -152,6 +155,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     peers.becameMember(member)
     runPeriodicTasks()
     step(.deadline)
+    if let capacity = member.openingCapacity { step(.capacityMeasured(capacity)) }
     watchReadiness()
     if sharedHost == nil { measureCapacity() } else { renewGrant() }
   }

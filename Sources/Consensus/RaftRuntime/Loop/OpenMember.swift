@@ -32,6 +32,8 @@ final class OpenMember: @unchecked Sendable {
   let archiver: Archiver?
   /// Set if the node runs on a `SharedHost`.
   var sleep: SleepCoordinator?
+  /// The capacity of the disk at the start, which limits requests until the first periodic measurement.
+  var openingCapacity: Int?
   /// The control entries that become `Node.openingPayload` when the node starts to run.
   var openingEntries: [ControlEntry] = []
   var scrubs = ScrubRequests()
