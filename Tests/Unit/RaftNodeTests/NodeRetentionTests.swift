@@ -26,10 +26,13 @@ import Testing
   }
 
   /// Installs a snapshot at index 10 that retains the entries after index 4.
-  private func installSnapshot(on fixture: SingleNodeFixture) throws {
-    let (info, file) = try fixture.makeSnapshotFile(
+  private func installSnapshot(on fixture: SingleNodeFixture, announcing boundary: LogIndex = 4)
+    throws
+  {
+    var (info, file) = try fixture.makeSnapshotFile(
       at: SnapshotName(index: 10, term: 1), Bytes("state"), boundary: LogPosition(term: 1, index: 4)
     )
+    info.boundary.index = boundary
     let chunk = FileChunk(
       file: .snapshot(info), offset: 0, bytes: file.count,
       epoch: ReplicationEpoch(boot: fixture.node.boot), firstContactIndex: 10)
@@ -186,6 +189,16 @@ import Testing
     try append(13...13, to: fixture)
     #expect(fixture.node.lacksRetainedEntries == false)
     #expect(fixture.snapshotRequestCount == 2)
+  }
+
+  @Test func announcedBoundaryDoesNotHideMissingRetainedEntries() throws {
+    let fixture = try SingleNodeFixture(peers: [leader])
+    fixture.firstRetained = 5
+    try installSnapshot(on: fixture, announcing: 8)
+    try append(9...12, to: fixture)
+    #expect(fixture.node.lacksRetainedEntries == true)
+    fixture.takeSnapshot(Bytes("state"), at: 12)
+    #expect(try QuorumRecovery(from: fixture.disk).retainedLoss == Loss(5...8))
   }
 
   @Test func followerRestartsBehindSnapshotAndCatchesUp() throws {

@@ -175,7 +175,8 @@ final class SingleNodeFixture {
     case .saveSnapshot(let header): return .snapshotSaved(header.uid, Result { try save(header) })
     case .verifySnapshot(let file, let info):
       let isValid = SnapshotFile.isValid(info, file, group: node.group, in: scrubDirectory ?? disk)
-      return .snapshotVerified(info.uid, isValid: isValid)
+      let stored = try? SnapshotFile(file, group: node.group, in: disk).info
+      return .snapshotVerified(info.uid, isValid: isValid, boundary: stored?.boundary)
     case .fetch(let fetch, let source, let bytesMax):
       return .fetched(
         fetch, Result { () throws(LogError) in try source.read(bytesMax: bytesMax, in: disk) })

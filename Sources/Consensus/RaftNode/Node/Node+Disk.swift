@@ -94,16 +94,15 @@ extension Node {
     state.snapshots.discard(uid, on: &state.snapshotLane)
   }
 
-  mutating func snapshotVerified(_ uid: UID, isValid result: Bool?) {
+  mutating func snapshotVerified(_ uid: UID, isValid result: Bool?, boundary: LogPosition?) {
     let isValid = result == true
     if !isValid {
       let problem = result == nil ? "could not be read" : "failed verification"
       state.report(.snapshotFailed("the snapshot file \(problem) after it was written"))
     }
-    guard let staged = state.snapshotLane.finishVerification(of: uid, isValid: isValid) else {
-      return
-    }
-    if !isValid { discard(staged) }
+    let staged = state.snapshotLane.finishVerification(
+      of: uid, isValid: isValid, boundary: boundary)
+    if let staged, !isValid { discard(staged) }
   }
 
   private mutating func discard(_ staged: StagedSnapshot, after error: (any Error)? = nil) {

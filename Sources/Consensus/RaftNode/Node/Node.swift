@@ -225,10 +225,10 @@ package struct Node: ~Copyable {
       snapshotCaptured(at: index, firstRetained: firstRetained, time: time)
     case .snapshotSaved(let uid, let result): snapshotSaved(uid, result)
     case .segmentVerified(let uid, let result): segmentVerified(uid, result)
-    case .snapshotVerified(let uid, let isValid, let stateBytes):
+    case .snapshotVerified(let uid, let isValid, let stateBytes, let boundary):
       space.stateBytes = space.stateBytes.filter { $0.key == snapshots.newest?.uid }
       space.stateBytes[uid] = stateBytes
-      snapshotVerified(uid, isValid: isValid)
+      snapshotVerified(uid, isValid: isValid, boundary: boundary)
     case .snapshotRestored(let uid): snapshotRestored(uid)
     case .fileUnavailable(let uid):
       repairer.suspectSnapshot(uid, state)

@@ -68,8 +68,8 @@ package enum NodeEvent: Sendable {
   /// A `saveSnapshot` effect finished. The result is the size of the synced file in bytes.
   case snapshotSaved(UID, Result<Int, any Error>)
   /// A `verifySnapshot` effect finished. `isValid` is `nil` after a transient error.
-  /// `stateBytes` is the uncompressed size of a valid one.
-  case snapshotVerified(UID, isValid: Bool?, stateBytes: Int = 0)
+  /// `stateBytes` is the uncompressed size of a valid one, and `boundary` the one in its file.
+  case snapshotVerified(UID, isValid: Bool?, stateBytes: Int = 0, boundary: LogPosition? = nil)
   /// A `verifySegment` effect finished. The segment is `nil` if the file does not match the
   /// sender's description.
   indirect case segmentVerified(UID, Result<VerifiedSegment?, LogError>)

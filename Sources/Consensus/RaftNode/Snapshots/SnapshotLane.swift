@@ -131,9 +131,11 @@ struct SnapshotLane {
   /// Resumes the lane after a verification. If the snapshot is valid, the next job publishes it.
   ///
   /// - Returns: The snapshot, or `nil` if `uid` was not being verified.
-  mutating func finishVerification(of uid: UID, isValid: Bool) -> StagedSnapshot? {
-    guard case .verifying(let staged) = state, staged.info.uid == uid else { return nil }
-    state = .idle
+  mutating func finishVerification(of uid: UID, isValid: Bool, boundary: LogPosition?)
+    -> StagedSnapshot?
+  {
+    guard case .verifying(var staged) = state, staged.info.uid == uid else { return nil }
+    (state, staged.storedBoundary) = (.idle, boundary)
     if isValid {
       prepend(
         [.rename(staged.file, to: staged.info.name.description), .syncDirectory(nil)],

@@ -81,7 +81,9 @@ struct SnapshotStore {
     if let newest, newest.name > staged.info.name {
       older[staged.info.name] = staged.info.bytes
     } else {
-      replaceNewest(by: staged.info, on: &lane)
+      var info = staged.info
+      info.boundary = staged.storedBoundary ?? info.boundary
+      replaceNewest(by: info, on: &lane)
     }
     if staged.origin == .local { inProgress = nil }
   }

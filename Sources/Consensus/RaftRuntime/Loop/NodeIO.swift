@@ -147,10 +147,13 @@ final class NodeIO: Sendable {
 
   func verifySnapshot(_ file: String, _ info: SnapshotInfo, group: UID, context: some NodeContext) {
     run(on: file == SnapshotWriter.temporaryFileName ? .capture : .reader) { directory in
-      let bytes = try? SnapshotFile(file, group: group, in: directory).stateBytes
-      return (SnapshotFile.isValid(info, file, group: group, in: directory), bytes ?? 0)
+      let stored = try? SnapshotFile(file, group: group, in: directory)
+      let isValid = SnapshotFile.isValid(info, file, group: group, in: directory)
+      // If only the first attempt to read it has failed, the error was transient.
+      let result = isValid == true && stored == nil ? nil : isValid
+      return (result, stored?.stateBytes ?? 0, stored?.info.boundary)
     } then: {
-      context.step(.snapshotVerified(info.uid, isValid: $0, stateBytes: $1))
+      context.step(.snapshotVerified(info.uid, isValid: $0, stateBytes: $1, boundary: $2))
     }
   }
 

@@ -382,7 +382,9 @@ final class Cluster {
       scheduleDiskStep(.capture, of: member)
     case .verifySnapshot(let file, let info):
       let isValid = SnapshotFile.isValid(info, file, group: group, in: member.disk)
-      scheduleEvent(member, .snapshotVerified(info.uid, isValid: isValid), after: 50_000)
+      let boundary = try? SnapshotFile(file, group: group, in: member.disk).info.boundary
+      scheduleEvent(
+        member, .snapshotVerified(info.uid, isValid: isValid, boundary: boundary), after: 50_000)
     case .restoreSnapshot(let name, let uid): restore(name, uid, member)
     case .roleChanged(let role, let term, _): handleRoleChange(role, term, member)
     case .report(.incarnationMismatch): report.reach(.incarnationMismatch)
