@@ -521,6 +521,30 @@ def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, 
     wait_for_space(follower)
 
 
+def test_follower_without_room_for_its_own_snapshot_makes_room_for_the_leaders(network):
+    network.create(3, volume_bytes=96 * MIB)
+    leader = network.start().leader()
+    follower, other = (node for node in network if node is not leader)
+    obstacle = follower.log.path / "snapshot.taken.tmp"
+    obstacle.mkdir()
+    call_each(leader, [("SET", i % 60, os.urandom(200_000)) for i in range(120)])
+    network.wait_until(lambda: follower.try_call("DBSIZE") == 60, "the follower")
+    follower.stop()
+    obstacle.rmdir()
+    leader.call("SET", "last", 1)
+    leader.call("RAFT", "SNAPSHOT")
+    # The leader compacts its log when it is short of space.
+    (leader.volume / "ballast").write_bytes(bytes(shutil.disk_usage(leader.volume).free - 4 * MIB))
+    network.wait_until(lambda: int(leader.status()["first"]) > 120, "a compaction")
+    (leader.volume / "ballast").unlink()
+    (follower.log.path / "headroom").unlink(missing_ok=True)
+    free = shutil.disk_usage(follower.volume).free
+    (follower.volume / "ballast").write_bytes(bytes(free - 6 * MIB))
+    follower.start()
+    network.wait_until(lambda: follower.try_call("DBSIZE") == 61, "the follower")
+    assert "released segments to make room" in follower.stderr
+
+
 @pytest.mark.parametrize("has_lost_tail", [False, True])
 def test_follower_keeps_entries_that_only_it_and_the_leader_may_have(network, has_lost_tail):
     network.create(3, volume_bytes=96 * MIB)

@@ -77,6 +77,10 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=168002568", "--small-disks")
     # A follower's released records, which it cannot apply, leave no room for the leader's snapshot.
     simulate("runtime", "--seed=13", "--clients=streams", "--small-disks")
+    # Its applied entries leave room neither for that snapshot nor for its own.
+    simulate("runtime", "--seed=170004607", "--small-disks")
+    # The cleaner runs for lagging members, and sync markers make the others' records grow.
+    simulate("runtime", "--seed=170006073", "--small-disks")
 
 
 def test_backups(seeds):

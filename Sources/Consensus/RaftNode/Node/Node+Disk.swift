@@ -23,7 +23,7 @@ extension Node {
     if let error = failure?.error {
       handleSnapshotError(error)
       snapshotJobFailed(purpose, error)
-      if error.isOutOfSpace { deleteUnappliableSegments() }
+      if error.isOutOfSpace { deleteUncompactableSegments() }
     } else {
       snapshotJobSucceeded(purpose)
     }

@@ -392,8 +392,10 @@ extension Node {
     let shrinksEnds = retainsAll
     state.engine.allowShrinking(start: oversized != nil, ends: shrinksEnds)
     if let oversized, oversized.end == nil { state.engine.releaseUnusedSpace() }
-    // A marker after each of the cleaner's entries would make the moved records grow.
-    state.engine.writesMarkers = !budget.report.needsCleaning
+    // A marker after each of the cleaner's entries would make the moved records grow. The cleaner
+    // also runs for other members, which a full node cannot afford either.
+    state.engine.writesMarkers =
+      !budget.report.needsCleaning && !(budget.report.isFull && usage.hasCleaner)
     // Preallocation must not take the space of the next snapshot, as long as that can free any.
     // Nothing paces a follower outside of the quorum, so half a step also stays free for a repack.
     let slack = (core.roleKind == .leader ? min(step, usage.stepBytesMin) : step) / 2
@@ -492,14 +494,16 @@ extension Node {
     space.bytesUntilCheck = 0
   }
 
-  /// Deletes the released segments that this node cannot apply, and so cannot compact, after the
-  /// leader's snapshot has not fit. Until it is installed, they are missing like any lost file.
+  /// Deletes the released segments that this node cannot compact, after the leader's snapshot has not
+  /// fit: it cannot apply them, or has no room for its own snapshot. Until the leader's is installed,
+  /// they are missing like any lost file.
   ///
   /// No local snapshot replaces these entries, so a quorum without this node must have them. That is
   /// certain only if the boundary was committed although this node has never stored it.
-  mutating func deleteUnappliableSegments() {
+  mutating func deleteUncompactableSegments() {
     let (index, boundary, bytes) = space.incomingSnapshot
-    let first = min(applied, core.commitIndex) + 1
+    let first =
+      min(schedule.failure == .noSpace ? snapshotIndex ?? 0 : applied, core.commitIndex) + 1
     let segments = engine.manifest.segments.filter {
       $0.firstIndex >= first && $0.end?.index ?? .max <= boundary.index
     }
