@@ -54,7 +54,7 @@ def fields(reply):
 
 
 def replace(reply, field, function):
-    position = reply.index("$" + field) + 1
+    position = 2 * reply[1::2].index("$" + field) + 2  # A value can equal the name of a field.
     reply[position] = function(reply[position])
 
 
