@@ -306,6 +306,13 @@ private struct ReplacedLog {
     #expect(isMember ? plan == nil : plan?.stale.isEmpty == false)
   }
 
+  @Test(arguments: [false, true])
+  func copyOfThePrecedingBatchReplacesNothing(isMember: Bool) throws {
+    let missed = try ReplacedLog(isMember: isMember).check(
+      "segment 2, frame 2 overwritten by its predecessor", "segment 2, frame 2 header zeroed")
+    #expect(missed == [20])
+  }
+
   /// Set `RAFTLOG_READERS_EVERY=1` to check all pairs.
   @Test(arguments: [false, true])
   func readersAgreeAfterPairsOfFaults(isMember: Bool) throws {

@@ -55,6 +55,7 @@ package struct SurvivingBatches {
     let misplaced = scan?.breaks.first.flatMap { $0.shape == .outOfOrder ? $0.offset : nil }
     var lost = scan?.breaks.filter { $0.truncatedThrough != nil && $0.offset < tailOffset } ?? []
     var (tail, storedTerms, chainStarts) = ([BatchLocation](), [TermRun](), [Int]())
+    var precedingHeaders: [Int: BatchHeader] = [:]
     // A frame in a newer format may change the meaning of all later frames.
     let limit = isTailAmbiguous == false ? tailOffset : scan?.unsupported?.offset
     var frames = try SurvivingFrames(file, header: header, limit: limit ?? record.end?.offset)
@@ -72,18 +73,21 @@ package struct SurvivingBatches {
         continue
       }
       lost.removeAll { $0.offset == item.offset }
+      if lost.contains(where: { $0.offset == lastEnd }) { precedingHeaders[lastEnd] = item.header }
       storedTerms += add(
         item, recordedTerms: record.end?.termRuns ?? footer?.termRuns ?? [],
         manifest: diagnosis.evidence.manifest?.state)
     }
     for segmentBreak in lost {
       // Only the batch header of this frame survives, which does not show how many entries the frame
-      // skipped. In a cluster, an entry with the same index and term is not a replacement.
+      // skipped. A copy of the preceding batch is not a replacement. In a cluster, neither is an
+      // entry with the same index and term.
       let start = segmentBreak.offset + Layout.frameHeader
       let bytes = try file.readTolerantly(Layout.bodyHeader, at: start).bytes
-      let term = (try? BatchHeader(decoding: bytes.span))?.firstTerm
+      let batch = try? BatchHeader(decoding: bytes.span)
+      if batch != nil, batch == precedingHeaders[segmentBreak.offset] { continue }
       let stored = storedTerms.last { $0.firstIndex <= segmentBreak.firstIndex }
-      if stored?.term == term, diagnosis.evidence.isClusterMember { continue }
+      if stored?.term == batch?.firstTerm, diagnosis.evidence.isClusterMember { continue }
       truncate(before: segmentBreak.ordinal, after: segmentBreak.firstIndex - 1)
     }
 
