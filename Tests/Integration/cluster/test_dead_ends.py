@@ -521,6 +521,56 @@ def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, 
     wait_for_space(follower)
 
 
+def test_follower_that_made_room_for_a_snapshot_is_not_a_complete_copy(network):
+    network.create(3, volume_bytes=96 * MIB)
+    leader = network.start().leader()
+    follower, other = (node for node in network if node is not leader)
+    fill(leader, lambda: [("XADD", "jobs", "*", "f", os.urandom(200_000))])
+    assert follower.call("XLEN", "jobs") > 300
+    follower.stop()
+    leader.call("DEL", "jobs")
+    wait_for_space(leader)
+    count = fill(leader, lambda: [("SET", os.urandom(8), os.urandom(200_000))])
+    for node in leader, other:
+        node.call("RAFT", "SNAPSHOT")
+    network.shape(targets=[follower], bytes_per_second=MIB)
+    follower.start()
+    network.wait_until(lambda: follower.status().get("intact") == "no", "a compaction")
+    network.wait_until(lambda: walinspect("verify", follower.log, status=None).status, "a finding")
+    follower.kill()
+    assert "has compacted" in walinspect("verify", follower.log, status=Exit.FILE_MISSING).stdout
+    walinspect("salvage", follower.log, "--to", "records", status=Exit.CORRUPT)
+    network.shape(bytes_per_second=float("inf"))
+    follower.start()
+    network.wait_until(lambda: follower.try_call("DBSIZE") == count + 1, "the follower")
+    assert follower.status()["intact"] == "yes"
+    follower.stop()
+    walinspect("verify", follower.log)
+
+
+def test_node_that_has_yet_to_receive_retained_records_is_not_a_complete_copy(network):
+    network.create(2)
+    leader, new = network.nodes
+    leader.start("--log-max", 64 * MIB, peers=[leader])
+    network.wait_until(lambda: leader.try_call("SET", "key", "value"), "a leader")
+    delete_nothing(leader, 80 * MIB)
+    call_each(leader, [("XADD", "jobs", "*", "f", os.urandom(100_000)) for _ in range(300)])
+    leader.call("RAFT", "SNAPSHOT")
+    network.shape(bytes_per_second=MIB)
+    new.start("--join", leader.peer_address, peers=[new])
+    raftlog("members", "add", new.member, "--learner", "--at", leader.client_address)
+    network.wait_until(lambda: int(new.status().get("snapshot", 0)), "the snapshot")
+    network.wait_until(lambda: new.status()["intact"] == "no", "the installation")
+    new.stop()
+    assert "yet to receive" in walinspect("verify", new.log, status=Exit.RECOVERABLE).stdout
+    walinspect("salvage", new.log, "--to", "records", status=Exit.CORRUPT)
+    network.shape(bytes_per_second=float("inf"))
+    new.start("--join", leader.peer_address, peers=[new])
+    network.wait_until(lambda: new.status().get("intact") == "yes", "the records")
+    new.stop()
+    walinspect("verify", new.log)
+
+
 def test_follower_without_room_for_its_own_snapshot_makes_room_for_the_leaders(network):
     network.create(3, volume_bytes=96 * MIB)
     leader = network.start().leader()

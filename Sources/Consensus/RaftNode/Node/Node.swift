@@ -128,7 +128,11 @@ package struct Node: ~Copyable {
   package var group: UID { engine.group }
   /// The identity of this node's data directory.
   package var incarnation: UID { engine.manifest.incarnation }
-  package var status: Status { core.status }
+  package var status: Status {
+    var status = core.status
+    status.lacksRetainedEntries = lacksRetainedEntries || status.last.index < snapshotIndex ?? 0
+    return status
+  }
   package var beliefs: Beliefs { core.beliefs }
   package var boot: Boot { engine.boot }
   /// The most recent boots of the data directory, ending with the current boot.

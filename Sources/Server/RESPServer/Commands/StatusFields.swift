@@ -28,7 +28,7 @@ package struct StatusFields: Sendable {
     add("first", status.compacted + 1)
     add("last", status.last.index)
     add("durable", status.durable)
-    add("intact", yes: status.lossRecord == nil)
+    add("intact", yes: status.lossRecord == nil && !status.lacksRetainedEntries)
     add("snapshot", status.snapshot?.index ?? 0)
     add("active_version", status.activeVersion)
     add("members", status.members.count)

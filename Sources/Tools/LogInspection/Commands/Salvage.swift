@@ -4,6 +4,7 @@ import LogIO
 import LogRecovery
 import LogStorage
 import RaftLogToolSupport
+import RaftNode
 import SystemPackage
 
 /// The `walinspect salvage` command.
@@ -55,9 +56,7 @@ struct Salvage: InspectCommand {
     }
     if to != "-" { try Self.finish(target, name: to) }
     // Also report losses that did not show up as gaps during the read.
-    let losses =
-      try Self.lostWithSnapshot(original) + original.knownLosses()
-      + [salvager.compactedLoss].compactMap(\.self)
+    let losses = try Self.lostWithSnapshot(original) + original.knownLosses()
     tally.report(
       Loss.remainder(of: losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
     let doubts = try original.doubts()
@@ -72,9 +71,9 @@ struct Salvage: InspectCommand {
     return status
   }
 
-  /// Returns the trimmed entries that no valid snapshot covers, and says where to look for them.
+  /// Returns the entries that are in neither the log nor a valid snapshot, and says why.
   private static func lostWithSnapshot(_ log: Inspection) throws -> [Loss] {
-    guard !log.isDetached, log.firstIndex > 1 else { return [] }
+    guard !log.isDetached, log.isNode || log.firstIndex > 1 else { return [] }
     if !log.isNode, let manifest = log.manifest {
       do throws(LogError) {
         _ = try StandaloneSnapshots.select(for: manifest, in: log.directory)
@@ -86,11 +85,15 @@ struct Salvage: InspectCommand {
       }
       return [Loss(1...log.firstIndex - 1)]
     }
-    return try Assessment(log, isDeep: false).findings.compactMap { finding in
-      guard finding.verdict == .snapshotLost, let first = finding.firstIndex else { return nil }
-      Output.printDiagnostic("\(finding); `walinspect dump` shows any that are still on disk")
-      return Loss(first: first, last: finding.lastIndex)
-    }
+    let assessment = try Assessment(log, isDeep: false)
+    let unreceived = assessment.recovery?.incompleteRetainedRange.map { [Loss($0)] } ?? []
+    if let note = assessment.catchUpNote { Output.printDiagnostic(note.line) }
+    return unreceived
+      + assessment.findings.compactMap { finding in
+        guard finding.verdict == .snapshotLost, let first = finding.firstIndex else { return nil }
+        Output.printDiagnostic("\(finding); `walinspect dump` shows any that are still on disk")
+        return Loss(first: first, last: finding.lastIndex)
+      }
   }
 
   /// Tracks the exported entries and the ranges reported as missing.

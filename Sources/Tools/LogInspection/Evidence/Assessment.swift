@@ -30,8 +30,9 @@ struct Assessment {
   /// Assesses an inspected directory. If `isDeep` is true, every snapshot is verified in full.
   init(_ inspection: Inspection, isDeep: Bool) throws {
     self.inspection = inspection
-    let snapshots = inspection.snapshots(isDeep: isDeep).compactMap(\.finding)
-    findings = inspection.findings.filter { $0.verdict != .uninitialized } + snapshots
+    let snapshots = inspection.snapshots(isDeep: isDeep)
+    findings =
+      inspection.findings.filter { $0.verdict != .uninitialized } + snapshots.compactMap(\.finding)
     if try inspection.isDetached || inspection.isLive || !dryRun() {
       let needsScan = !inspection.isDetached && findings.contains(where: \.verdict.preventsOpen)
       detected = needsScan ? try StableScan(inspection.directory).findings : findings
@@ -48,6 +49,9 @@ struct Assessment {
       let missing = try StandaloneSnapshots.missingSnapshot(for: manifest, in: inspection.directory)
     {
       findings.append(missing)
+    }
+    if let compacted = try inspection.compactedRetainedEntries(of: snapshots) {
+      findings.append(compacted)
     }
   }
 
@@ -108,7 +112,19 @@ struct Assessment {
     var statuses = findings.map { ExitStatus($0.severity) }
     if let refusal = unexplainedRefusal { statuses.append(ExitStatus(refusal: refusal)) }
     if recovery?.unreadable.isEmpty == false { statuses.append(.corrupt) }
+    if catchUpNote != nil { statuses.append(.recoverable) }
     return statuses.max() ?? .clean
+  }
+
+  /// Describes a member that stopped between a snapshot and the entries that it retains. That is a
+  /// normal result of a crash, but the directory is not a complete copy.
+  var catchUpNote: InspectionNote? {
+    guard let range = recovery?.incompleteRetainedRange, let snapshot = recovery?.snapshot else {
+      return nil
+    }
+    return InspectionNote(
+      file: snapshot.info.name.description,
+      detail: "the snapshot retains \(Loss(range)), and the node has yet to receive some of them")
   }
 
   /// Whether the node is known to have no peers.
@@ -160,7 +176,7 @@ struct Assessment {
     for finding in findings.map({ FindingReport($0, in: self) }) {
       try report.add("finding", fields: finding.write) { describe(finding) }
     }
-    for note in inspection.notes {
+    for note in inspection.notes + [catchUpNote].compactMap(\.self) {
       try report.add("note", fields: note.write) { layOutRemark(note.line) }
     }
     guard let refusal = unexplainedRefusal else { return }

@@ -2,7 +2,7 @@ import LogFormat
 import LogRecovery
 import RaftLogToolSupport
 
-/// An informational message about a file. Unlike a finding, a note never affects the exit status.
+/// An informational message about a file. Unlike a finding, it does not describe damage.
 struct InspectionNote {
   let file: String
   var offset: Int?

@@ -21,14 +21,6 @@ struct Salvager {
 
   var hasSegments: Bool { log.firstIndex != nil }
 
-  /// The retained entries that a member has compacted before it applied their release.
-  var compactedLoss: Loss? {
-    guard let log = recovery?.survivor.log, let loss = recovery?.retainedLoss,
-      loss.first <= log.boundary.index
-    else { return nil }
-    return Loss(loss.first...log.boundary.index)
-  }
-
   /// The lowest index that `read` can return.
   var firstIndex: LogIndex {
     let first = log.firstIndex ?? .max

@@ -210,8 +210,10 @@ struct RecoverQuorum: RaftlogCommand {
       let reason =
         recovery.boundary == recovery.survivor.log.boundary
         ? "the node has compacted them, and lacks the later entries that moved or deleted them"
-        : "the last of them is unreadable; to keep the others, start the cluster and delete only "
-          + "that record with XDEL"
+        : recovery.survivor.incompleteRetainedRange != nil
+          ? "the node has yet to receive some of them; prefer a node that has caught up"
+          : "the last of them is unreadable; to keep the others, start the cluster and delete only "
+            + "that record with XDEL"
       try StandardOutput.line("loss to accept      retained \(loss), because \(reason)")
     }
     if let loss = recovery.loss {

@@ -16,8 +16,8 @@ struct StatusCommand: RaftlogCommand {
         FIRST, LAST  the first and last index in the node's log
         COMMIT       the highest index that the node knows to be committed
         APPLIED      the highest index applied to the state machine
-        INTACT       "no" if the node may have lost acknowledged entries; it
-                     cannot become leader until it has caught up
+        INTACT       "no" if the node may have lost acknowledged entries, or lacks
+                     some that its snapshot needs, until it has caught up
         LAG          the highest LAST of all listed nodes minus this node's LAST
 
       The reasons why nodes are not ready, full memory or disks, unresponsive members, and damaged \

@@ -109,7 +109,7 @@ struct StatusTable {
     (
       "disk_full",
       "has a full disk or log: writes that need its space fail with MISCONF; delete data, free "
-        + "disk space or inodes, or raise --log-max"
+        + "disk space or inodes, move quarantine/ away, or raise --log-max"
     ),
   ]
 
