@@ -4,7 +4,6 @@ import LogIO
 import LogRecovery
 import LogStorage
 import RaftLogToolSupport
-import RaftNode
 import SystemPackage
 
 /// The `walinspect salvage` command.
@@ -85,15 +84,13 @@ struct Salvage: InspectCommand {
       }
       return [Loss(1...log.firstIndex - 1)]
     }
-    let assessment = try Assessment(log, isDeep: false)
-    let unreceived = assessment.recovery?.incompleteRetainedRange.map { [Loss($0)] } ?? []
-    if let note = assessment.catchUpNote { Output.printDiagnostic(note.line) }
-    return unreceived
-      + assessment.findings.compactMap { finding in
-        guard finding.verdict == .snapshotLost, let first = finding.firstIndex else { return nil }
-        Output.printDiagnostic("\(finding); `walinspect dump` shows any that are still on disk")
-        return Loss(first: first, last: finding.lastIndex)
-      }
+    guard let gap = try Assessment(log, isDeep: false).gap else { return [] }
+    if let note = gap.note { Output.printDiagnostic(note.line) }
+    return gap.findings.compactMap { finding in
+      guard let first = finding.firstIndex else { return nil }
+      Output.printDiagnostic("\(finding); `walinspect dump` shows any that are still on disk")
+      return Loss(first: first, last: finding.lastIndex)
+    } + [gap.unreceived].compactMap(\.self)
   }
 
   /// Tracks the exported entries and the ranges reported as missing.

@@ -17,6 +17,8 @@ struct Assessment {
   private(set) var refusal: LogError?
   /// The state in which a stopped member would start, if the dry run got far enough to know it.
   private(set) var recovery: NodeRecovery?
+  /// What a stopped or running member has in neither its snapshot nor its log.
+  private(set) var gap: SnapshotGap?
   /// The findings that recovery detects.
   private var detected: [Finding] = []
   /// The corrupt snapshots that opening a standalone log would quarantine.
@@ -30,12 +32,14 @@ struct Assessment {
   /// Assesses an inspected directory. If `isDeep` is true, every snapshot is verified in full.
   init(_ inspection: Inspection, isDeep: Bool) throws {
     self.inspection = inspection
-    let snapshots = inspection.snapshots(isDeep: isDeep)
-    findings =
-      inspection.findings.filter { $0.verdict != .uninitialized } + snapshots.compactMap(\.finding)
+    let snapshots = inspection.snapshots(isDeep: isDeep).compactMap(\.finding)
+    findings = inspection.findings.filter { $0.verdict != .uninitialized } + snapshots
     if try inspection.isDetached || inspection.isLive || !dryRun() {
       let needsScan = !inspection.isDetached && findings.contains(where: \.verdict.preventsOpen)
       detected = needsScan ? try StableScan(inspection.directory).findings : findings
+      if inspection.isNode, !inspection.isDetached { gap = try SnapshotGap(live: inspection.scan) }
+    } else {
+      gap = recovery.flatMap(SnapshotGap.init)
     }
     findings += (recovery?.findings ?? snapshotFindings).filter {
       !findings.contains(where: $0.isSameDamage)
@@ -50,9 +54,7 @@ struct Assessment {
     {
       findings.append(missing)
     }
-    if let compacted = try inspection.compactedRetainedEntries(of: snapshots) {
-      findings.append(compacted)
-    }
+    findings += (gap?.findings ?? []).filter { !findings.contains(where: $0.isSameDamage) }
   }
 
   /// Plans the recovery. Returns false, and ignores the result, if a writer has opened the
@@ -112,19 +114,8 @@ struct Assessment {
     var statuses = findings.map { ExitStatus($0.severity) }
     if let refusal = unexplainedRefusal { statuses.append(ExitStatus(refusal: refusal)) }
     if recovery?.unreadable.isEmpty == false { statuses.append(.corrupt) }
-    if catchUpNote != nil { statuses.append(.recoverable) }
+    if gap?.note != nil { statuses.append(.recoverable) }
     return statuses.max() ?? .clean
-  }
-
-  /// Describes a member that stopped between a snapshot and the entries that it retains. That is a
-  /// normal result of a crash, but the directory is not a complete copy.
-  var catchUpNote: InspectionNote? {
-    guard let range = recovery?.incompleteRetainedRange, let snapshot = recovery?.snapshot else {
-      return nil
-    }
-    return InspectionNote(
-      file: snapshot.info.name.description,
-      detail: "the snapshot retains \(Loss(range)), and the node has yet to receive some of them")
   }
 
   /// Whether the node is known to have no peers.
@@ -176,7 +167,7 @@ struct Assessment {
     for finding in findings.map({ FindingReport($0, in: self) }) {
       try report.add("finding", fields: finding.write) { describe(finding) }
     }
-    for note in inspection.notes + [catchUpNote].compactMap(\.self) {
+    for note in inspection.notes + [gap?.note].compactMap(\.self) {
       try report.add("note", fields: note.write) { layOutRemark(note.line) }
     }
     guard let refusal = unexplainedRefusal else { return }

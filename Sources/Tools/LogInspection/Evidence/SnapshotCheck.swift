@@ -10,8 +10,6 @@ struct SnapshotCheck {
   let bytes: Int
   /// The reason that the snapshot is unusable, or `nil` if the parts that were read are valid.
   var finding: Finding?
-  /// The entry after which a valid snapshot needs the log.
-  var boundary: LogIndex?
 }
 
 extension Inspection {
@@ -42,8 +40,7 @@ extension Inspection {
           done += block.count
           progress.show(min(done, total), of: total)
         }
-        let boundary = content.header.boundary.index
-        checks.append(SnapshotCheck(name: file.name, bytes: file.bytes, boundary: boundary))
+        checks.append(SnapshotCheck(name: file.name, bytes: file.bytes))
       } catch let error as StorageError where error.isNotFound {
         continue
       } catch {
@@ -52,24 +49,6 @@ extension Inspection {
       }
     }
     return checks
-  }
-
-  /// Returns a finding if a member has compacted entries that its newest valid snapshot retains, as
-  /// it does to make room for the leader's snapshot.
-  func compactedRetainedEntries(of snapshots: [SnapshotCheck]) throws(StorageError) -> Finding? {
-    guard isNode, let compacted = manifest?.previousIndex,
-      let newest = snapshots.first(where: { $0.boundary != nil }), let boundary = newest.boundary,
-      boundary < min(compacted, newest.name.index)
-    else { return nil }
-    // A running node may have compacted them for a snapshot that the scan did not see.
-    if isLive {
-      let names = try directory.list().compactMap { SnapshotName($0.name) }
-      guard names.max() == snapshots[0].name else { return nil }
-    }
-    return Finding(
-      deciding: .snapshot(isMissing: true), file: newest.name.description, firstIndex: boundary + 1,
-      lastIndex: min(compacted, newest.name.index),
-      detail: "the snapshot retains these entries, but the node has compacted them")
   }
 }
 
