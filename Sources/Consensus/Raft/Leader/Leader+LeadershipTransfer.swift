@@ -24,7 +24,11 @@ extension Leader {
       server.resolve(id, .rejected(.noSuchVoter(target)))
       return
     }
-    let timeout = server.operationTimeout(peerLatency: progress(of: target)?.writeLatency ?? .zero)
+    // The latency of a member without space is the time for which it has been stuck.
+    let latency = progress(of: target).flatMap {
+      $0.space.report.isExhausted ? nil : $0.writeLatency
+    }
+    let timeout = server.operationTimeout(peerLatency: latency ?? .zero)
     transfer = LeadershipTransfer(id: id, target: target, deadline: server.now + timeout)
     advanceLeadershipTransfer(&server)
   }

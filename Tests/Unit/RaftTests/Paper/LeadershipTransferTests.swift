@@ -93,6 +93,21 @@ import Testing
     #expect(cluster.outcome(1, proposal) == .done(LogPosition(term: 1, index: 2)))
   }
 
+  @Test(arguments: [false, true])
+  func transferWaitsForASlowDiskButNotForAFullOne(isFull: Bool) throws {
+    let cluster = try makeCluster()
+    var report = SpaceReport()
+    (report.stepBytes, report.freeBytes, report.isFull) = (1 << 20, 0, true)
+    let timing = HeartbeatTiming(sentAt: .zero, voteLease: .zero, writeLatency: .seconds(5))
+    var reply = AppendReply(
+      .matched(1), epoch: ReplicationEpoch(boot: cluster.node(3).boot), timing: timing)
+    if isFull { reply.space = report }
+    cluster.inject(.appendReply(reply), from: 3, to: 1, term: 1)
+    let transfer = cluster.transferLeadership(1, to: 3)
+    cluster.advanceTime(.seconds(1)) { $0.to != 3 && $0.from != 3 }
+    #expect(cluster.outcome(1, transfer) == (isFull ? .rejected(.timedOut) : nil))
+  }
+
   @Test(arguments: [1, 7] as [NodeID])
   func transferMustBeFromLeaderToAnotherVoter(_ target: NodeID) throws {
     let cluster = try makeCluster()
