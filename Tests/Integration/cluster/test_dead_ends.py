@@ -561,14 +561,59 @@ def test_node_that_has_yet_to_receive_retained_records_is_not_a_complete_copy(ne
     raftlog("members", "add", new.member, "--learner", "--at", leader.client_address)
     network.wait_until(lambda: int(new.status().get("snapshot", 0)), "the snapshot")
     network.wait_until(lambda: new.status()["intact"] == "no", "the installation")
-    new.stop()
-    assert "yet to receive" in walinspect("verify", new.log, status=Exit.RECOVERABLE).stdout
-    walinspect("salvage", new.log, "--to", "records", status=Exit.CORRUPT)
+    network.isolate(new)
+    network.wait_until(lambda: walinspect("verify", new.log, status=None).status, "a note")
+    for state in "running", "stopped":
+        assert "yet to receive" in walinspect("verify", new.log, status=Exit.RECOVERABLE).stdout
+        walinspect("salvage", new.log, "--to", state, status=Exit.CORRUPT)
+        if new.process:
+            new.stop()
+    network.heal()
     network.shape(bytes_per_second=float("inf"))
     new.start("--join", leader.peer_address, peers=[new])
     network.wait_until(lambda: new.status().get("intact") == "yes", "the records")
     new.stop()
     walinspect("verify", new.log)
+
+
+@pytest.mark.parametrize("is_corrupt", [False, True])
+def test_running_node_without_its_snapshot_is_not_a_complete_copy(network, is_corrupt):
+    network.create(1, volume_bytes=48 * MIB)
+    node = network.start(size=1)[1]
+    fill(node, lambda: [("SET", os.urandom(8), os.urandom(100_000))])
+    node.call("RAFT", "SNAPSHOT")
+    network.wait_until(lambda: len(list(node.log.path.glob("snapshot*"))) == 1, "a compaction")
+    walinspect("salvage", node.log, "--to", "complete")
+    node.process.send_signal(signal.SIGSTOP)
+    (snapshot,) = node.log.path.glob("snapshot*")
+    overwrite(snapshot, 100_000, b"flip") if is_corrupt else snapshot.unlink()
+    walinspect("verify", node.log, status=Exit.FILE_MISSING)
+    walinspect("salvage", node.log, "--to", "partial", status=Exit.CORRUPT)
+
+
+@pytest.mark.parametrize("spare_bytes", [MIB, 3 * MIB // 2, 2 * MIB])
+def test_deletions_do_not_wait_for_a_segment_that_has_no_successor(network, spare_bytes):
+    network.create(1, volume_bytes=64 * MIB)
+    node = network.start(size=1)[1]
+    call_each(node, [("SET", i, os.urandom(20_000)) for i in range(500)])
+    for _ in range(2):
+        call_each(node, [("SET", i, os.urandom(20_000)) for i in range(30)])
+        node.call("RAFT", "SNAPSHOT")
+    # Another file leaves room for two snapshots and the reserve, but not for two segments as well.
+    needed = 2 * max(path.stat().st_size for path in node.log.path.glob("snapshot-*")) + 2_190_000
+    size = int(node.status()["space_capacity"]) - needed - spare_bytes
+    with open(node.volume / "ballast", "wb", buffering=0) as ballast:
+
+        def is_written():
+            with contextlib.suppress(OSError):
+                ballast.write(bytes(size - ballast.tell()))
+            return ballast.tell() == size
+
+        network.wait_until(is_written, "the node yields its space")
+    network.wait_until(lambda: int(node.status()["space_capacity"]) < needed + 3 * MIB, "a check")
+    assert call_each(node, [("DEL", "missing")] * 120) == [0] * 120
+    assert node.call("DEL", *range(500)) == 500
+    wait_for_space(node)
 
 
 def test_follower_without_room_for_its_own_snapshot_makes_room_for_the_leaders(network):
@@ -590,9 +635,12 @@ def test_follower_without_room_for_its_own_snapshot_makes_room_for_the_leaders(n
     (follower.log.path / "headroom").unlink(missing_ok=True)
     free = shutil.disk_usage(follower.volume).free
     (follower.volume / "ballast").write_bytes(bytes(free - 6 * MIB))
+    network.shape(targets=[follower], bytes_per_second=4 * MIB)
     follower.start()
+    network.wait_until(lambda: "released segments to make room" in follower.stderr, "a deletion")
+    network.wait_until(lambda: follower.status()["intact"] == "no", "the status")
     network.wait_until(lambda: follower.try_call("DBSIZE") == 61, "the follower")
-    assert "released segments to make room" in follower.stderr
+    assert follower.status()["intact"] == "yes"
 
 
 @pytest.mark.parametrize("has_lost_tail", [False, True])

@@ -130,7 +130,10 @@ package struct Node: ~Copyable {
   package var incarnation: UID { engine.manifest.incarnation }
   package var status: Status {
     var status = core.status
-    status.lacksRetainedEntries = lacksRetainedEntries || status.last.index < snapshotIndex ?? 0
+    let covered = snapshotIndex ?? 0
+    status.lacksRetainedEntries =
+      lacksRetainedEntries || covered < space.deletedIndex
+      || durableIndex < covered && snapshots.newest?.boundary.index != covered
     return status
   }
   package var beliefs: Beliefs { core.beliefs }

@@ -25,6 +25,8 @@ struct SpaceState {
   /// The snapshot that a leader has last tried to send, until the node has applied its entries. The
   /// files that can yield to it must not return between two attempts.
   fileprivate var incomingSnapshot = (index: LogIndex(0), boundary: LogPosition(), bytes: 0)
+  /// The last entry that `Node.deleteUncompactableSegments` has deleted.
+  fileprivate(set) var deletedIndex: LogIndex = 0
   /// Whether a snapshot has run out of space, and no measurement has shown room for one.
   var lacksRoomForSnapshot = false
   /// Whether the writes that are being retried failed on the disk, or at a limit that will not move.
@@ -265,6 +267,12 @@ extension Node {
     (usage.overheadBytes, usage.measuredCapacity) = (engine.overheadBytes, space.measuredCapacity)
     usage.stepBytesMin = min(engine.options.initialSegmentBytes, engine.options.segmentBytes)
     usage.segments = measureSegments()
+    // Below the floor, the only segment may have no successor. Requests must not wait for its space.
+    if !budget.report.acceptsDeletions, diskFull == nil, engine.isConfinedToActiveSegment,
+      usage.segments[0].state == .released
+    {
+      usage.overheadBytes += exchange(&usage.segments[0].bytes, with: 0)
+    }
     (usage.snapshotBytes, usage.nextSnapshotBytes) = (newestSnapshotBytes, nextSnapshotBytes)
     usage.savedSnapshotBytes = savedSnapshotBytes
     // A snapshot during the replay at startup could miss the deletions at the end of the log.
@@ -514,6 +522,7 @@ extension Node {
       budget.mustDeleteLog(forSnapshotBytes: bytes, freeing: freed), !engine.isFreeingSpace
     else { return }
     state.engine.deleteFiles(of: segments)
+    space.deletedIndex = segments.last?.end?.index ?? space.deletedIndex
     state.report(
       .snapshotFailed(
         "deleting \(segments.count) released segments to make room for the leader's snapshot; "

@@ -94,7 +94,7 @@ extension LogEngine {
   private var quota: Int { diskBytesMax ?? options.bytesMax ?? .max }
 
   /// The size of the largest segment that the quota allows.
-  private var segmentAllowance: Int { max(remainingQuota, allocator.exemptBytes) }
+  var segmentAllowance: Int { max(remainingQuota, allocator.exemptBytes) }
 
   // MARK: Reserve
 

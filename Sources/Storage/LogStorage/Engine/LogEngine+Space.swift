@@ -10,6 +10,13 @@ extension LogEngine {
   /// Whether a compaction or a deletion of files is pending.
   package var isFreeingSpace: Bool { cleaner.hasWork || queue.compactsThrough != nil }
 
+  /// Whether the log has one segment, and no space to continue in another one.
+  package var isConfinedToActiveSegment: Bool {
+    manifest.segments.count == 1 && !isFreeingSpace && allocator.preallocated == nil
+      && !allocator.hasRequest
+      && (allocator.isSuspended || segmentAllowance < options.initialSegmentBytes)
+  }
+
   /// Measures a segment, which may be the active one.
   package func density(of segment: SegmentRecord) -> SegmentDensity {
     segment.density ?? appender.density
