@@ -10,6 +10,7 @@ import shutil
 import signal
 import socket
 import struct
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -561,6 +562,8 @@ def test_node_that_has_yet_to_receive_retained_records_is_not_a_complete_copy(ne
     raftlog("members", "add", new.member, "--learner", "--at", leader.client_address)
     network.wait_until(lambda: int(new.status().get("snapshot", 0)), "the snapshot")
     network.wait_until(lambda: new.status()["intact"] == "no", "the installation")
+    first = int(new.status()["first"])
+    network.wait_until(lambda: int(new.status()["durable"]) > first + 20, "the first records")
     network.isolate(new)
     network.wait_until(lambda: walinspect("verify", new.log, status=None).status, "a note")
     for state in "running", "stopped":
@@ -568,16 +571,22 @@ def test_node_that_has_yet_to_receive_retained_records_is_not_a_complete_copy(ne
         walinspect("salvage", new.log, "--to", state, status=Exit.CORRUPT)
         if new.process:
             new.stop()
+    new.start("--join", leader.peer_address, peers=[new])
+    network.wait_until(new.status, "the start")
+    # An export stays incomplete if the node catches up while it is written.
+    export = spawn("walinspect", "salvage", new.log, "--to", "-", stdout=subprocess.PIPE)
+    assert export.stdout.read(1)
     network.heal()
     network.shape(bytes_per_second=float("inf"))
-    new.start("--join", leader.peer_address, peers=[new])
     network.wait_until(lambda: new.status().get("intact") == "yes", "the records")
+    export.communicate(timeout=TIMEOUT)
+    assert export.returncode == Exit.CORRUPT
     new.stop()
     walinspect("verify", new.log)
 
 
-@pytest.mark.parametrize("is_corrupt", [False, True])
-def test_running_node_without_its_snapshot_is_not_a_complete_copy(network, is_corrupt):
+@pytest.mark.parametrize("damage", ["missing", "corrupt", "unreadable"])
+def test_node_without_its_snapshot_is_not_a_complete_copy(network, damage):
     network.create(1, volume_bytes=48 * MIB)
     node = network.start(size=1)[1]
     fill(node, lambda: [("SET", os.urandom(8), os.urandom(100_000))])
@@ -586,9 +595,18 @@ def test_running_node_without_its_snapshot_is_not_a_complete_copy(network, is_co
     walinspect("salvage", node.log, "--to", "complete")
     node.process.send_signal(signal.SIGSTOP)
     (snapshot,) = node.log.path.glob("snapshot*")
-    overwrite(snapshot, 100_000, b"flip") if is_corrupt else snapshot.unlink()
-    walinspect("verify", node.log, status=Exit.FILE_MISSING)
-    walinspect("salvage", node.log, "--to", "partial", status=Exit.CORRUPT)
+    if damage == "corrupt":
+        overwrite(snapshot, 100_000, b"flip")
+    elif damage == "unreadable":
+        snapshot.chmod(0)
+    else:
+        snapshot.unlink()
+    status = Exit.IO_ERROR if damage == "unreadable" else Exit.FILE_MISSING
+    for state in "running", "stopped":
+        walinspect("verify", node.log, status=status)
+        walinspect("salvage", node.log, "--to", state, status=Exit.CORRUPT)
+        if node.process:
+            node.kill()
 
 
 @pytest.mark.parametrize("spare_bytes", [MIB, 3 * MIB // 2, 2 * MIB])

@@ -39,7 +39,15 @@ struct Salvage: InspectCommand {
   }
 
   func inspect(_ report: Report) throws -> ExitStatus {
-    let original = try Inspection(options.path)
+    var original = try Inspection(options.path)
+    // The gap must be that of the scan which is exported.
+    var gap: SnapshotGap?
+    if original.isNode {
+      gap = try SnapshotGap(in: original.scan) {
+        original = try Inspection(options.path)
+        return original.scan
+      }
+    }
     var salvager = Salvager(original)
     let log = try Self.readableLog(original, hasSegments: salvager.hasSegments)
     let target = try Self.openOutput(to)
@@ -55,10 +63,13 @@ struct Salvage: InspectCommand {
     }
     if to != "-" { try Self.finish(target, name: to) }
     // Also report losses that did not show up as gaps during the read.
-    let losses = try Self.lostWithSnapshot(original) + original.knownLosses()
+    let losses = try Self.lostWithSnapshot(original) + Self.losses(in: gap) + original.knownLosses()
     tally.report(
       Loss.remainder(of: losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
-    let doubts = try original.doubts()
+    var doubts = try original.doubts()
+    if doubts.isEmpty, let reason = gap?.failure {
+      doubts = [Doubt(Loss(first: 1), because: reason)]
+    }
     let status = doubts.report(isComplete: tally.missing.isEmpty)
     if tally.mayMixHistories {
       throw CommandFailure(
@@ -70,21 +81,25 @@ struct Salvage: InspectCommand {
     return status
   }
 
-  /// Returns the entries that are in neither the log nor a valid snapshot, and says why.
+  /// Returns the trimmed entries of a standalone log that no valid snapshot covers, and says why.
   private static func lostWithSnapshot(_ log: Inspection) throws -> [Loss] {
-    guard !log.isDetached, log.isNode || log.firstIndex > 1 else { return [] }
-    if !log.isNode, let manifest = log.manifest {
-      do throws(LogError) {
-        _ = try StandaloneSnapshots.select(for: manifest, in: log.directory)
-        let missing = try StandaloneSnapshots.missingSnapshot(for: manifest, in: log.directory)
-        guard let missing else { return [] }
-        Output.printDiagnostic("\(missing)")
-      } catch {
-        Output.printDiagnostic(error.message)
-      }
-      return [Loss(1...log.firstIndex - 1)]
+    guard !log.isDetached, !log.isNode, log.firstIndex > 1, let manifest = log.manifest else {
+      return []
     }
-    guard let gap = try Assessment(log, isDeep: false).gap else { return [] }
+    do throws(LogError) {
+      _ = try StandaloneSnapshots.select(for: manifest, in: log.directory)
+      let missing = try StandaloneSnapshots.missingSnapshot(for: manifest, in: log.directory)
+      guard let missing else { return [] }
+      Output.printDiagnostic("\(missing)")
+    } catch {
+      Output.printDiagnostic(error.message)
+    }
+    return [Loss(1...log.firstIndex - 1)]
+  }
+
+  /// Returns the entries of a member's gap, and says why they are missing.
+  private static func losses(in gap: SnapshotGap?) -> [Loss] {
+    guard let gap else { return [] }
     if let note = gap.note { Output.printDiagnostic(note.line) }
     return gap.findings.compactMap { finding in
       guard let first = finding.firstIndex else { return nil }

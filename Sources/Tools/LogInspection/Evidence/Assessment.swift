@@ -37,7 +37,9 @@ struct Assessment {
     if try inspection.isDetached || inspection.isLive || !dryRun() {
       let needsScan = !inspection.isDetached && findings.contains(where: \.verdict.preventsOpen)
       detected = needsScan ? try StableScan(inspection.directory).findings : findings
-      if inspection.isNode, !inspection.isDetached { gap = try SnapshotGap(live: inspection.scan) }
+      if inspection.isNode {
+        gap = try SnapshotGap(in: inspection.scan) { try StableScan(inspection.directory) }
+      }
     } else {
       gap = recovery.flatMap(SnapshotGap.init)
     }

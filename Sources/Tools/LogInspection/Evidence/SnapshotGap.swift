@@ -1,4 +1,5 @@
 import LogFormat
+import LogIO
 import LogRecovery
 import Raft
 import RaftNode
@@ -7,18 +8,19 @@ import RaftNode
 struct SnapshotGap {
   /// The compacted entries that the snapshot does not cover, or that it retains. A member compacts
   /// the latter to make room for the leader's snapshot.
-  private(set) var findings: [Finding]
+  private(set) var findings: [Finding] = []
   /// The entries that the snapshot retains, if the member has yet to receive some of them. That is
   /// no damage, but the directory is not a complete copy.
-  let unreceived: Loss?
-  private let snapshot: SnapshotName?
+  private(set) var unreceived: Loss?
+  /// Why the member's recovery could not be planned, so that any entry may be missing.
+  private(set) var failure: String?
+  private var snapshot: SnapshotName?
 
   /// Returns `nil` if nothing is missing.
   init?(_ recovery: NodeRecovery) {
     findings = recovery.findings.filter { $0.verdict == .snapshotLost }
-    (unreceived, snapshot) = (
-      recovery.incompleteRetainedRange.map { Loss($0) }, recovery.snapshot?.info.name
-    )
+    unreceived = recovery.incompleteRetainedRange.map { Loss($0) }
+    snapshot = recovery.snapshot?.info.name
     if let info = recovery.snapshot?.info,
       let compacted = recovery.log.diagnosis.evidence.manifest?.state.previousIndex,
       case let last = min(compacted, info.position.index), info.boundary.index < last
@@ -32,27 +34,29 @@ struct SnapshotGap {
     if findings.isEmpty, unreceived == nil { return nil }
   }
 
-  /// Examines a running member.
+  /// Examines a member that may be running. The result describes the last scan.
   ///
-  /// A snapshot can be newer than the scan of the log, so a gap counts only if a later scan finds one
-  /// beside the same snapshot. A recovery that fails has met damage that the scan reports, or a file
-  /// that the member has just deleted.
-  init?(live scan: StableScan) throws {
+  /// A snapshot can be newer than the scan of the log, or be deleted before it is read. A gap
+  /// therefore counts only if the next scan finds one beside the same snapshot, or fails alike.
+  init?(in first: StableScan, rescan: () throws -> StableScan) throws {
     var suspect: SnapshotGap?
-    for attempt in 1...4 {
-      let scan = attempt == 1 ? scan : try StableScan(scan.retainingDirectory)
-      guard let recovery = try? NodeRecovery(scan.confirmed, in: scan.retainingDirectory) else {
-        continue
-      }
-      guard let gap = SnapshotGap(recovery) else { return nil }
-      if let suspect, suspect.snapshot == gap.snapshot {
+    for attempt in 1...8 {
+      let scan = attempt == 1 ? first : try rescan()
+      do {
+        let recovery = try NodeRecovery(scan.confirmed, in: scan.retainingDirectory)
+        guard let gap = SnapshotGap(recovery) else { return nil }
         self = gap
-        return
+      } catch {
+        self = SnapshotGap(failure: error.message)
       }
-      suspect = gap
+      if let suspect, suspect.snapshot == snapshot, suspect.failure == failure { return }
+      suspect = self
     }
-    return nil
+    let path = first.retainingDirectory.path
+    throw LogError(.trimmed, "\(path): the node replaces snapshots too fast for a scan; read again")
   }
+
+  private init(failure: String) { self.failure = failure }
 
   var note: InspectionNote? {
     guard let unreceived, let snapshot else { return nil }
