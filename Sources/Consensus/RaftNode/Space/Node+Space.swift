@@ -516,7 +516,7 @@ extension Node {
       $0.firstIndex >= first && $0.end?.index ?? .max <= boundary.index
     }
     let freed = segments.reduce(0) { $0 + engine.density(of: $1).fileBytes }
-    guard applied < index, !core.terms.contains(boundary),
+    guard applied < index, core.durableIndex < boundary.index || !core.terms.contains(boundary),
       lossRecord.map({ $0.upperBound?.index ?? .max < boundary.index }) ?? true,
       applied >= min(core.commitIndex, durableIndex) || isBlockedByLostEntry,
       budget.mustDeleteLog(forSnapshotBytes: bytes, freeing: freed), !engine.isFreeingSpace
