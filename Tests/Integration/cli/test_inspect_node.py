@@ -86,6 +86,17 @@ def test_member_without_votes_must_be_replaced(member, patterns):
     assert step.startswith("raftlog members replace ")
 
 
+def test_running_node_with_stale_votes_is_not_clean(cluster):
+    node = stopped_node(cluster, size=1)
+    stale = {path: path.read_bytes() for path in node.log.path.glob("vote-?")}
+    node.start()
+    wait_until(lambda: node.try_call("SET", "key", "value"), "a later term")
+    node.log.verify()
+    for path, content in stale.items():
+        path.write_bytes(content)
+    assert "vote" in node.log.verify(status=Exit.CORRUPT).stdout
+
+
 def test_readers_report_a_pending_loss_record(member):
     member.log.segments()[-1].unlink()
     assert "loss record" in explain(member, opens=True)[0][0]["action"]

@@ -67,7 +67,7 @@ struct Salvage: InspectCommand {
     tally.report(
       Loss.remainder(of: losses, subtracting: tally.written.map { Loss($0) } + tally.missing))
     var doubts = try original.doubts()
-    if doubts.isEmpty, let reason = gap?.failure {
+    if doubts.isEmpty, let reason = gap?.failure?.message {
       doubts = [Doubt(Loss(first: 1), because: reason)]
     }
     let status = doubts.report(isComplete: tally.missing.isEmpty)

@@ -39,6 +39,7 @@ struct Assessment {
       detected = needsScan ? try StableScan(inspection.directory).findings : findings
       if inspection.isNode {
         gap = try SnapshotGap(in: inspection.scan) { try StableScan(inspection.directory) }
+        if findings.isEmpty, !inspection.diagnosis.isUninitialized { refusal = gap?.failure }
       }
     } else {
       gap = recovery.flatMap(SnapshotGap.init)

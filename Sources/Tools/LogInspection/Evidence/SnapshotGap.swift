@@ -13,7 +13,7 @@ struct SnapshotGap {
   /// no damage, but the directory is not a complete copy.
   private(set) var unreceived: Loss?
   /// Why the member's recovery could not be planned, so that any entry may be missing.
-  private(set) var failure: String?
+  private(set) var failure: LogError?
   private var snapshot: SnapshotName?
 
   /// Returns `nil` if nothing is missing.
@@ -47,16 +47,18 @@ struct SnapshotGap {
         guard let gap = SnapshotGap(recovery) else { return nil }
         self = gap
       } catch {
-        self = SnapshotGap(failure: error.message)
+        self = SnapshotGap(failure: error)
       }
-      if let suspect, suspect.snapshot == snapshot, suspect.failure == failure { return }
+      if let suspect, suspect.snapshot == snapshot, suspect.failure?.message == failure?.message {
+        return
+      }
       suspect = self
     }
     let path = first.retainingDirectory.path
     throw LogError(.trimmed, "\(path): the node replaces snapshots too fast for a scan; read again")
   }
 
-  private init(failure: String) { self.failure = failure }
+  private init(failure: LogError) { self.failure = failure }
 
   var note: InspectionNote? {
     guard let unreceived, let snapshot else { return nil }
