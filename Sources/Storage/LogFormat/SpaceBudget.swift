@@ -267,10 +267,8 @@ package struct SpaceBudget: Sendable {
   }
 
   /// Returns whether a leader's snapshot of this size needs the space of the log, and would then fit.
-  package func mustDeleteLog(forSnapshotBytes bytes: Int, freeing logBytes: Int = unlimited) -> Bool
-  {
-    let (withLog, withoutLog) = incomingRoom
-    return bytes > withLog && bytes < min(withoutLog, withLog + logBytes)
+  package func mustDeleteLog(forSnapshotBytes bytes: Int) -> Bool {
+    bytes > incomingRoom.withLog && bytes < incomingRoom.withoutLog
   }
 
   /// Returns whether the disk stays below the threshold if the node quarantines a snapshot and eight

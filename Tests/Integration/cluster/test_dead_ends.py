@@ -493,9 +493,26 @@ def add_large_strings(leader):
     leader.call("RAFT", "SNAPSHOT")
 
 
+def start_without_room(follower, keys):
+    """Checks that a follower keeps the segments after its snapshot, and then removes its ballast."""
+    segments = follower.log.segments()
+    follower.start()
+    follower.cluster.wait_until(
+        lambda: "snapshot.received.tmp" in follower.stderr or follower.try_call("DBSIZE") == keys,
+        "a transfer",
+    )
+    time.sleep(2)
+    deleted = [int(segment.stem.split("-")[1]) for segment in segments if not segment.exists()]
+    status = follower.status()
+    assert max(deleted, default=0) <= int(status["snapshot"]) + 1
+    (follower.volume / "ballast").unlink()
+    return status
+
+
 @pytest.mark.parametrize("damage", [None, "bit", "watermark", "segment"])
 def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, damage):
-    network.create(3, volume_bytes=96 * MIB)
+    for node in network.create(3, volume_bytes=160 * MIB):
+        (node.volume / "ballast").write_bytes(bytes(64 * MIB))
     leader = network.start().leader()
     follower, other = (node for node in network if node is not leader)
     fill(leader, lambda: [("XADD", "jobs", "*", "f", os.urandom(200_000))])
@@ -516,7 +533,10 @@ def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, 
     # A new leader does not know which of the follower's entries are committed.
     leader.call("RAFT", "TRANSFER", other.id)
     leader.kill()
-    follower.start()
+    if damage:
+        start_without_room(follower, count + 1)
+    else:
+        follower.start()
     network.wait_until(lambda: follower.try_call("DBSIZE") == count + 1, "the follower")
     follower.call("FLUSHALL")
     wait_for_space(follower)
@@ -634,7 +654,7 @@ def test_deletions_do_not_wait_for_a_segment_that_has_no_successor(network, spar
     wait_for_space(node)
 
 
-def test_follower_without_room_for_its_own_snapshot_makes_room_for_the_leaders(network):
+def test_follower_without_room_for_its_own_snapshot_keeps_its_log(network):
     network.create(3, volume_bytes=96 * MIB)
     leader = network.start().leader()
     follower, other = (node for node in network if node is not leader)
@@ -653,12 +673,9 @@ def test_follower_without_room_for_its_own_snapshot_makes_room_for_the_leaders(n
     (follower.log.path / "headroom").unlink(missing_ok=True)
     free = shutil.disk_usage(follower.volume).free
     (follower.volume / "ballast").write_bytes(bytes(free - 6 * MIB))
-    network.shape(targets=[follower], bytes_per_second=4 * MIB)
-    follower.start()
-    network.wait_until(lambda: "released segments to make room" in follower.stderr, "a deletion")
-    network.wait_until(lambda: follower.status()["intact"] == "no", "the status")
+    status = start_without_room(follower, 61)
+    assert int(status["snapshot"]) == 0 and "no room" in status["detail"]
     network.wait_until(lambda: follower.try_call("DBSIZE") == 61, "the follower")
-    assert follower.status()["intact"] == "yes"
 
 
 @pytest.mark.parametrize("has_lost_tail", [False, True])

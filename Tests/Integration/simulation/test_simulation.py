@@ -75,12 +75,8 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=165001423", "--small-disks")
     # Clients fill the disk while the lane that measures it is stalled from the start.
     simulate("runtime", "--seed=168002568", "--small-disks")
-    # A follower's released records, which it cannot apply, leave no room for the leader's snapshot.
+    # A follower's released records leave no room for the leader's snapshot.
     simulate("runtime", "--seed=13", "--clients=streams", "--small-disks")
-    # Its applied entries leave room neither for that snapshot nor for its own.
-    simulate("runtime", "--seed=170004607", "--small-disks")
-    # The snapshot's boundary reaches that follower's memory, but not its disk.
-    simulate("runtime", "--seed=182003267", "--small-disks")
     # The cleaner runs for lagging members, and sync markers make the others' records grow.
     simulate("runtime", "--seed=170006073", "--small-disks")
 

@@ -208,8 +208,6 @@ import Testing
       ($0.snapshotBytes, $0.measuredCapacity) = (4 * Self.step, 64 * Self.step)
     }
     #expect(budget.mustDeleteLog(forSnapshotBytes: steps * Self.step) == expected)
-    let fits = budget.mustDeleteLog(forSnapshotBytes: steps * Self.step, freeing: 9 * Self.step)
-    #expect(fits == (steps == 18))
   }
 
   @Test(arguments: [(56, SpaceReport.Admission.accept), (57, .full)])

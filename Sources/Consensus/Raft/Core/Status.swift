@@ -97,7 +97,7 @@ public struct Status: Hashable, Sendable {
   public var differingReplicas: [NodeID] = []
   /// The random IDs of the latest comparisons for which this process has computed a digest.
   package var comparisonIDs: [UInt64] = []
-  /// Whether the disk lacks entries that the snapshot retains or precedes, until the node catches up.
+  /// Whether the disk lacks entries that the snapshot retains, until the node has caught up.
   package var lacksRetainedEntries = false
   /// The version of the state machine that is active on this node. `RaftCore` leaves this at 1.
   public var activeVersion = 1

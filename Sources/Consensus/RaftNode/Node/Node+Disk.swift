@@ -23,7 +23,6 @@ extension Node {
     if let error = failure?.error {
       handleSnapshotError(error)
       snapshotJobFailed(purpose, error)
-      if error.isOutOfSpace { deleteUncompactableSegments() }
     } else {
       snapshotJobSucceeded(purpose)
     }

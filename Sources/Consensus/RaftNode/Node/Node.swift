@@ -132,8 +132,7 @@ package struct Node: ~Copyable {
     var status = core.status
     let covered = snapshotIndex ?? 0
     status.lacksRetainedEntries =
-      lacksRetainedEntries || covered < space.deletedIndex
-      || durableIndex < covered && snapshots.newest?.boundary.index != covered
+      lacksRetainedEntries || durableIndex < covered && snapshots.newest?.boundary.index != covered
     return status
   }
   package var beliefs: Beliefs { core.beliefs }

@@ -24,9 +24,7 @@ struct SpaceState {
   var headroomBytes = 0
   /// The snapshot that a leader has last tried to send, until the node has applied its entries. The
   /// files that can yield to it must not return between two attempts.
-  fileprivate var incomingSnapshot = (index: LogIndex(0), boundary: LogPosition(), bytes: 0)
-  /// The last entry that `Node.deleteUncompactableSegments` has deleted.
-  fileprivate(set) var deletedIndex: LogIndex = 0
+  fileprivate var incomingSnapshot = (index: LogIndex(0), boundary: LogIndex(0), bytes: 0)
   /// Whether a snapshot has run out of space, and no measurement has shown room for one.
   var lacksRoomForSnapshot = false
   /// Whether the writes that are being retried failed on the disk, or at a limit that will not move.
@@ -100,10 +98,13 @@ extension Node {
 
   /// The last entry that must make room for the leader's snapshot, or 0. The local state may still
   /// retain it, but the boundary of that snapshot proves that a committed entry has released it.
+  ///
+  /// Entries that no local snapshot covers must stay. The node would otherwise count toward the
+  /// quorum of later entries without them, and others would rely on a copy that it does not have.
   private var displacedIndex: LogIndex {
     let (index, boundary, bytes) = space.incomingSnapshot
     guard applied < index, budget.mustDeleteLog(forSnapshotBytes: bytes) else { return 0 }
-    return min(boundary.index, applied, durableIndex)
+    return min(boundary, applied, durableIndex)
   }
 
   /// Whether another group, `segmentToShrink`, `displacedIndex` or a lost entry waits for the
@@ -323,7 +324,7 @@ extension Node {
       !snapshots.isTaking
     {
       // A local snapshot may have failed only because both did not fit.
-      space.incomingSnapshot = (0, LogPosition(), 0)
+      space.incomingSnapshot = (0, 0, 0)
       schedule.allowRetry()
     }
     let usage = measureSpace()
@@ -498,35 +499,8 @@ extension Node {
 
   /// Makes the headroom and the files that the node can do without yield to a leader's snapshot.
   mutating func makeSpace(forIncoming snapshot: SnapshotInfo) {
-    space.incomingSnapshot = (snapshot.position.index, snapshot.boundary, snapshot.bytes)
+    space.incomingSnapshot = (snapshot.position.index, snapshot.boundary.index, snapshot.bytes)
     space.bytesUntilCheck = 0
-  }
-
-  /// Deletes the released segments that this node cannot compact, after the leader's snapshot has not
-  /// fit: it cannot apply them, or has no room for its own snapshot. Until the leader's is installed,
-  /// they are missing like any lost file.
-  ///
-  /// No local snapshot replaces these entries, so a quorum without this node must have them. That is
-  /// certain only if the boundary was committed although this node has never stored it.
-  mutating func deleteUncompactableSegments() {
-    let (index, boundary, bytes) = space.incomingSnapshot
-    let first =
-      min(schedule.failure == .noSpace ? snapshotIndex ?? 0 : applied, core.commitIndex) + 1
-    let segments = engine.manifest.segments.filter {
-      $0.firstIndex >= first && $0.end?.index ?? .max <= boundary.index
-    }
-    let freed = segments.reduce(0) { $0 + engine.density(of: $1).fileBytes }
-    guard applied < index, core.durableIndex < boundary.index || !core.terms.contains(boundary),
-      lossRecord.map({ $0.upperBound?.index ?? .max < boundary.index }) ?? true,
-      applied >= min(core.commitIndex, durableIndex) || isBlockedByLostEntry,
-      budget.mustDeleteLog(forSnapshotBytes: bytes, freeing: freed), !engine.isFreeingSpace
-    else { return }
-    state.engine.deleteFiles(of: segments)
-    space.deletedIndex = segments.last?.end?.index ?? space.deletedIndex
-    state.report(
-      .snapshotFailed(
-        "deleting \(segments.count) released segments to make room for the leader's snapshot; "
-          + "they count as missing until it is installed"))
   }
 
   /// See `NodeEvent.releaseSpace`. Repeated requests cause at most one snapshot in ten seconds.

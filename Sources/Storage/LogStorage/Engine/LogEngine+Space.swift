@@ -120,11 +120,6 @@ extension LogEngine {
     cleaner.delete(temporaryFile: Headroom.fileName)
   }
 
-  /// Deletes the files of ended segments, but leaves them in the manifest.
-  package mutating func deleteFiles(of segments: [SegmentRecord]) {
-    for segment in segments where !isClosing { cleaner.delete(temporaryFile: segment.fileName) }
-  }
-
   /// Limits the size of new segments, but not to less than the initial size.
   package mutating func limitSegments(toBytes bytes: Int) { allocator.limit(toBytes: bytes) }
 

@@ -388,7 +388,8 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
   }
 
   /// Replaces records by strings while a full member is away. Its disk is as large as the others, so
-  /// it must catch up, although it cannot hold both its records and the leader's snapshot.
+  /// it must catch up, although it cannot hold both its records and the leader's snapshot. If it has
+  /// lost a file and cannot apply its log, it must keep that log, and an operator adds space.
   private func replaceRecordsDuringOutage(
     on node: NodeID, of cluster: Cluster, _ random: inout SplitMix64
   ) async {
@@ -424,6 +425,10 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     cluster.nodes[diskOf: absent].faults.removeAll()
     cluster.nodes.heal()
     if random.oneIn(3) { await cluster.crashRepeatedly() }
+    if losesFile {
+      await cluster.tasks.sleep(for: .seconds(5))
+      await cluster.enlarge(cluster.nodes.nodes, by: 4)
+    }
     await cluster.requireCatchUp(of: absent, without: random.oneIn(2) ? others : [])
   }
 
