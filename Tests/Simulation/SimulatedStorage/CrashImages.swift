@@ -55,6 +55,10 @@ package struct CrashImages {
     }
   }
 
+  /// The outcome of each unsynced sector, by its position. The number of choices grows with the
+  /// number of sectors, so arrays would take quadratic memory.
+  private typealias SectorChoice = (Int) -> SectorOutcome
+
   /// Calls `body` with each image until `body` returns `false`.
   package func forEach(using random: inout SplitMix64, _ body: (DiskImage) -> Bool) {
     let sectors = unsyncedSectors
@@ -121,32 +125,33 @@ package struct CrashImages {
   }
 
   private func sectorChoices(_ sectors: [UnsyncedSector], using random: inout SplitMix64)
-    -> [[SectorOutcome]]
+    -> [SectorChoice]
   {
     let count = sectors.count
-    var choices: [[SectorOutcome]] = []
+    var choices: [SectorChoice] = []
     if count <= exhaustiveMax {
       for mask in 0..<(1 << count) {
-        choices.append((0..<count).map { mask & (1 << $0) != 0 ? .new : .old })
+        choices.append { mask & (1 << $0) != 0 ? .new : .old }
       }
     } else {
-      choices.append(Array(repeating: .old, count: count))
-      choices.append(Array(repeating: .new, count: count))
+      choices.append { _ in .old }
+      choices.append { _ in .new }
       for i in 0..<count {
-        choices.append((0..<count).map { $0 < i ? .new : .old })
-        choices.append((0..<count).map { $0 == i ? .old : .new })
-        choices.append((0..<count).map { $0 == i ? .new : .old })
+        choices.append { $0 < i ? .new : .old }
+        choices.append { $0 == i ? .old : .new }
+        choices.append { $0 == i ? .new : .old }
       }
       for _ in 0..<8 {
-        choices.append((0..<count).map { _ in random.next() & 1 == 0 ? .new : .old })
+        let persists = (0..<count).map { _ in random.next() & 1 == 0 }
+        choices.append { persists[$0] ? .new : .old }
       }
     }
     for i in 0..<count {
-      choices.append((0..<count).map { $0 < i ? .new : $0 == i ? .zero : .old })
-      choices.append((0..<count).map { $0 == i ? .zero : .new })
+      choices.append { $0 < i ? .new : $0 == i ? .zero : .old }
+      choices.append { $0 == i ? .zero : .new }
       if allowsGarbage {
-        choices.append((0..<count).map { $0 < i ? .new : $0 == i ? .garbage : .old })
-        choices.append((0..<count).map { $0 == i ? .garbage : .new })
+        choices.append { $0 < i ? .new : $0 == i ? .garbage : .old }
+        choices.append { $0 == i ? .garbage : .new }
       }
     }
     return choices + twoFileCorruptions(sectors)
@@ -154,13 +159,13 @@ package struct CrashImages {
 
   /// Returns outcomes that corrupt the unsynced sectors of two files at once. These catch code that
   /// overwrites both copies of redundant data without a sync in between.
-  private func twoFileCorruptions(_ sectors: [UnsyncedSector]) -> [[SectorOutcome]] {
+  private func twoFileCorruptions(_ sectors: [UnsyncedSector]) -> [SectorChoice] {
     let files = Set(sectors.map(\.inode)).sorted()
-    var choices: [[SectorOutcome]] = []
+    var choices: [SectorChoice] = []
     for (i, first) in files.enumerated() {
       for second in files[(i + 1)...] {
         for outcome in allowsGarbage ? [SectorOutcome.zero, .garbage] : [.zero] {
-          choices.append(sectors.map { $0.inode == first || $0.inode == second ? outcome : .new })
+          choices.append { [first, second].contains(sectors[$0].inode) ? outcome : .new }
         }
       }
     }
@@ -168,7 +173,7 @@ package struct CrashImages {
   }
 
   private func image(
-    _ entries: [String: Int], _ sectors: [UnsyncedSector], _ outcomes: [SectorOutcome],
+    _ entries: [String: Int], _ sectors: [UnsyncedSector], _ choice: SectorChoice,
     oldSizes: Set<Int>
   ) -> DiskImage {
     var contents: [Int: [UInt8]] = [:]
@@ -183,7 +188,8 @@ package struct CrashImages {
     var observed: Set<CrashOutcome> = oldSizes.isDisjoint(with: contents.keys) ? [] : [.oldSize]
     if entries != state.entries { observed.insert(.oldEntries) }
     var outcomesByFile: [Int: Set<CrashOutcome>] = [:]
-    for (pending, outcome) in zip(sectors, outcomes) where contents[pending.inode] != nil {
+    for (position, pending) in sectors.enumerated() where contents[pending.inode] != nil {
+      let outcome = choice(position)
       let size = contents[pending.inode]!.count
       let range = DiskState.byteRange(pending.sector, size)
       guard !range.isEmpty else { continue }
