@@ -79,6 +79,8 @@ def test_runtime_on_small_disks(seed, scale):
     simulate("runtime", "--seed=13", "--clients=streams", "--small-disks")
     # The cleaner runs for lagging members, and sync markers make the others' records grow.
     simulate("runtime", "--seed=170006073", "--small-disks")
+    # A follower crashes before its commit hint covers the segments that it has just received.
+    simulate("runtime", "--seed=71", "--clients=streams", "--small-disks")
 
 
 def test_backups(seeds):

@@ -533,8 +533,15 @@ package struct LogEngine: ~Copyable {
   package var commitHint: LogPosition { watermarkWriter.record.commit }
 
   /// Stores a committed, durable entry as the commit hint with the next watermark update.
+  ///
+  /// That update is due at once if the hint moves to another segment. After a crash, the node may be
+  /// unable to compact the segments after the hint, which can leave no room for a leader's snapshot.
   package mutating func setCommitHint(_ position: LogPosition, now: Duration) {
-    if !isClosing { watermarkWriter.setCommitHint(position, now: now) }
+    guard !isClosing else { return }
+    let segmentStart = manifest.segments.last { $0.firstIndex <= position.index }?.firstIndex ?? 0
+    let isInNewSegment = commitHint.index < segmentStart
+    watermarkWriter.setCommitHint(position, now: now)
+    if isInNewSegment { watermarkWriter.expedite() }
   }
 
   /// Stores the size of the cluster in the watermark file (see `WatermarkRecord.memberCount`).

@@ -407,8 +407,11 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     let fault = SimulatedFault.uncreatable(file: file, errno: Errno.ioError.rawValue)
     let losesFile = random.oneIn(2)
     if losesFile || random.oneIn(2) { cluster.nodes[diskOf: absent].faults.append(fault) }
+    let crashes = !losesFile && random.oneIn(2)
+    if crashes { cluster.nodes.isolate(absent) }
     await fill { ["XADD", "jobs", "*", "f", $0] }
     await cluster.takeSnapshots()
+    if crashes { await cluster.crash(absent, onceLevelWith: node) }
     cluster.nodes.isolate(absent)
     (kept, mayBeFull) = ([:], true)
     await cluster.require("writes do not resume without node \(absent)") {
@@ -422,6 +425,10 @@ final class FullStreamsWorkload: RedisServerWorkload, @unchecked Sendable {
     mayBeFull = true
     await cluster.takeSnapshots()
     if losesFile { await cluster.restartWithoutOneFile(absent, &random) }
+    // Only the old leader knows which of the absent node's entries are committed.
+    if crashes, let leader = cluster.lastLeader {
+      await cluster.restartGracefully(leader, heals: false)
+    }
     cluster.nodes[diskOf: absent].faults.removeAll()
     cluster.nodes.heal()
     if random.oneIn(3) { await cluster.crashRepeatedly() }
@@ -561,6 +568,18 @@ extension RuntimeCluster {
       await restartGracefully(leader, heals: false)
     }
     await restartGracefully(node)
+  }
+
+  /// Lets `node` catch up in one burst, and kills it before its commit hint is due.
+  fileprivate func crash(_ node: NodeID, onceLevelWith other: NodeID) async {
+    let last = (try? await nodes[other].status())?.commit ?? 0
+    nodes.heal()
+    for _ in 0..<2000 {
+      guard let status = try? await nodes[node].status(), status.durable < last else { break }
+      await tasks.sleep(for: .milliseconds(2))
+    }
+    oracle.note("node \(node) is killed after catching up")
+    kill(node)
   }
 
   /// Repeats a useless deletion while some members cannot write snapshots, and may restart those.
