@@ -108,6 +108,32 @@ def test_old_copy_of_a_sole_voter_never_rejoins(cluster, lacks_a_boot, has_learn
     assert has_loss_record(founder)
 
 
+def test_tools_refuse_an_old_copy_that_leads_beside_its_cluster(cluster):
+    founder = cluster.start(size=1)[1]
+    backup = copy_running(founder)
+    # The others reject a copy that lacks a boot, so their leader cannot depose it.
+    founder.stop()
+    founder.start()
+    others = [Node(cluster, id) for id in (2, 3)]
+    for node in others:
+        node.start("--join", founder.peer_address, peers=[node])
+        raftlog("members", "add", node.member, "--at", founder.client_address)
+    warning = "the options name no other member"
+    cluster.wait_until(lambda: warning in founder.stderr, "the founder warns")
+    founder.kill()
+    cluster.wait_until(lambda: others[0].try_call("SET", "key", "new") == "OK", "a new leader")
+    assert not any(warning in node.stderr for node in others)
+    founder.log = backup
+    founder.start(peers=[founder])
+    cluster.wait_until(lambda: founder.try_call("DBSIZE") == 0, "the old copy leads")
+    at = ",".join(node.client_address for node in [founder, *others])
+    for command in ["status"], ["members"], ["backup", "--data", backup, "--to", "archive"]:
+        result = raftlog(*command, "--at", at, status=Exit.INCOMPATIBLE)
+        assert "several nodes lead" in result.stdout + result.stderr
+    founder.kill()
+    raftlog("members", "remove", founder.id, "--at", at)
+
+
 def test_rollback_to_an_earlier_term_halts_with_a_loss_record(cluster, follower):
     backup = copy_running(follower)
     # The third node stays up and sees the follower in the next term.

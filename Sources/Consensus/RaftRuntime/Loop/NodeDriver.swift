@@ -251,6 +251,11 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     guard let member = stage.member else { return }
     reporter.record(member.node.status, member.storage)
     reporter.record(clockSkews: peers.refreshClocks(of: member))
+    if member.node.memberCount > 1, options.peers.count == 1, options.join.isEmpty,
+      sharedHost == nil
+    {
+      reporter.optionsNameNoPeer()
+    }
     let now = host.now
     reporter.reportMissingEntries(of: member.node, at: now)
     member.applyScheduler.expireWaiters(waitingSince: now - options.node.raft.electionTimeoutMax)

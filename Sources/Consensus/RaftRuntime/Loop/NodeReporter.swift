@@ -41,6 +41,7 @@ final class NodeReporter: @unchecked Sendable {
   private var reportedVersion = 1
   private var skewedPeers: Set<NodeID> = []
   private var hasBeenReady = false
+  private var hasReportedOptions = false
   /// The reason in the latest `node is not ready` message, until the node is ready again.
   private var reportedUnreadiness: Readiness.Reason?
 
@@ -222,6 +223,19 @@ final class NodeReporter: @unchecked Sendable {
       metadata: [
         "peer": "\(peer)", "acknowledged": "\(acknowledged)", "present": "\(present)",
         "action": "if its data directory was restored from a copy, \(Self.replacement)",
+      ])
+  }
+
+  /// Warns once. Nothing in an empty or old directory could tell such a node that it has peers.
+  func optionsNameNoPeer() {
+    guard !exchange(&hasReportedOptions, with: true) else { return }
+    logger.warning(
+      "the options name no other member",
+      metadata: [
+        "remedy": """
+        list all members in --peers or NodeConfiguration.members; otherwise this node leads a \
+        second cluster if its directory is ever wiped or rolled back
+        """
       ])
   }
 

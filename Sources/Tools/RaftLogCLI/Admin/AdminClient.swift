@@ -110,14 +110,22 @@ struct AdminClient: Sendable {
   ///
   /// - Parameter untilLeader: Whether to abandon slow name lookups once the leader has replied.
   func fetchStatuses(untilLeader: Bool = false) async -> [NodeStatusReport] {
-    let reports = await withTaskGroup { group in
-      for (i, node) in nodes.enumerated() { group.addTask { (i, await fetchStatus(of: node)) } }
-      var reports: [(Int, NodeStatusReport)] = []
-      for await report in group {
-        reports.append(report)
-        if untilLeader, report.1.isLeader { group.cancelAll() }
+    func fetchAll() async -> [NodeStatusReport] {
+      await withTaskGroup { group in
+        for (i, node) in nodes.enumerated() { group.addTask { (i, await fetchStatus(of: node)) } }
+        var reports: [(Int, NodeStatusReport)] = []
+        for await report in group {
+          reports.append(report)
+          if untilLeader, report.1.isLeader { group.cancelAll() }
+        }
+        return reports.sorted { $0.0 < $1.0 }.map(\.1)
       }
-      return reports.sorted { $0.0 < $1.0 }.map(\.1)
+    }
+    var reports = await fetchAll()
+    if reports.leaders.count > 1 {
+      // A deposed leader steps down before it answers a linearizable read.
+      for leader in reports.leaders { _ = await fetchStatus(of: leader.node, isConfirmed: true) }
+      reports = await fetchAll()
     }
     let newest = reports.filter { $0.leader != nil }.max { $0.term < $1.term }
     guard !reports.contains(where: \.isLeader), let leader = newest?.leader,
@@ -254,4 +262,36 @@ struct NodeStatusReport: Sendable {
   var leader: PeerAddress? { PeerAddress("\(self["leader"] ?? "")=\(self["leader_client"] ?? "")") }
 
   subscript(name: String) -> String? { fields?[name] }
+}
+
+extension [NodeStatusReport] {
+  /// One report per leader. Several addresses can lead to the same node.
+  var leaders: [NodeStatusReport] {
+    var seen: Set<[String?]> = []
+    return filter { $0.isLeader && seen.insert([$0["id"], $0["term"]]).inserted }
+  }
+
+  /// Describes why the nodes do not share their data: a summary, followed by details. Empty if they
+  /// have at most one leader, and are in one cluster together with the node of an `earlier` report.
+  func splits(earlier: NodeStatusReport? = nil) -> [String] {
+    let members = ([earlier].compactMap(\.self) + self).filter { $0["cluster"] != nil }
+    let clusters = Dictionary(grouping: members) { $0["cluster"]! }
+    if clusters.count > 1 {
+      return ["the nodes belong to different clusters; check --at and --advertise-client"]
+        + clusters.map { "cluster \($0): \($1.map(\.address).joined(separator: ", "))" }.sorted()
+    }
+    guard leaders.count > 1 else { return [] }
+    return ["several nodes lead with separate data; stop any that runs on an old copy of its files"]
+      + leaders.map {
+        "\($0.address) leads term \($0.term) with the members "
+          + ($0.fields?.members ?? []).map { "\($0.id)" }.joined(separator: ", ")
+      }
+  }
+
+  /// Throws if there are `splits`, because the result would depend on the node that is asked.
+  func refuseSplits(earlier: NodeStatusReport? = nil) throws {
+    let lines = splits(earlier: earlier)
+    guard let summary = lines.first else { return }
+    throw CommandFailure(.refused, summary, details: [String](lines.dropFirst()))
+  }
 }

@@ -26,8 +26,8 @@ struct BackupCommand: RaftlogCommand {
       with the same archive to add only the new data. See also `raftlog restore`.
 
       The exit status is 0 only if the backup has every write that the directory shows as possibly \
-      acknowledged. It is 3 if some are missing, and 4 if the archive has a fork. A member may lag \
-      without knowing it, so pass --at, or check the printed time.
+      acknowledged. It is 3 if some are missing, and 4 if the archive has a fork or the nodes in \
+      --at have split. A member may lag without knowing it, so pass --at, or check the printed time.
       """)
 
   @OptionGroup var data: DataOptions
@@ -101,6 +101,7 @@ struct BackupCommand: RaftlogCommand {
 
   /// Takes the commit index from a node that has just served a linearizable read.
   private func confirmCommit(of job: BackupJob, with client: AdminClient) throws {
+    if client.nodes.count > 1 { try blocking { await client.fetchStatuses() }.refuseSplits() }
     var problems: [String] = []
     for node in client.nodes {
       let report = blocking { await client.fetchStatus(of: node, isConfirmed: true) }

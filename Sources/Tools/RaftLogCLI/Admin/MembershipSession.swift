@@ -164,12 +164,7 @@ final class MembershipSession {
     -> [NodeStatusReport]
   {
     let reports = blocking { [client] in await body(client) }
-    let splits = StatusTable([first].compactMap(\.self) + reports).splits
-    guard splits.isEmpty else {
-      throw CommandFailure(
-        .refused, "the nodes belong to different clusters; check --at and --advertise-client",
-        details: Array(splits.dropFirst()))
-    }
+    try reports.refuseSplits(earlier: first)
     first = first ?? reports.first { $0["cluster"] != nil }
     return reports
   }

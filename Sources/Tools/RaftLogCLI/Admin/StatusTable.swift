@@ -11,18 +11,10 @@ struct StatusTable {
     let damagedFiles = nodes.flatMap { $0.fields?.damagedFiles ?? [] }
     if damagedFiles.contains(where: { $0["state"] == "unrepairable" }) { return .corrupt }
     if !differences.isEmpty { return .corrupt }
-    if !splits.isEmpty { return .refused }
+    if !nodes.splits().isEmpty { return .refused }
     let ready = nodes.filter { $0["ready"] == "yes" }
     guard ready.contains(where: \.isLeader) else { return .ioError }
     return ready.count { $0["archive_error"] == nil } == nodes.count ? .clean : .recoverable
-  }
-
-  /// Describes the clusters of the nodes, if there are several.
-  var splits: [String] {
-    let clusters = Dictionary(grouping: nodes.filter { $0["cluster"] != nil }) { $0["cluster"]! }
-    guard clusters.count > 1 else { return [] }
-    return ["the nodes belong to different clusters, which do not share their data:"]
-      + clusters.map { "cluster \($0): \($1.map(\.address).joined(separator: ", "))" }.sorted()
   }
 
   /// Describes each distinct difference between replicas that the nodes report.
@@ -68,7 +60,8 @@ struct StatusTable {
       }
     }
     let notes =
-      (splits + differences + nodes.flatMap(Self.problems) + nodes.flatMap(Self.archiveNotes))
+      (nodes.splits() + differences + nodes.flatMap(Self.problems)
+      + nodes.flatMap(Self.archiveNotes))
       .flatMap { TextFormat.wrapped($0, width: terminal.width) }
       + nodes.flatMap(Self.damagedFiles)
     return notes.isEmpty ? lines : lines + [""] + notes
