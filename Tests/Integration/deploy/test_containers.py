@@ -198,7 +198,7 @@ def test_pods_are_restored_as_the_readme_says(pods, network):
     run("sh", "-c", script, env={"domain": pods.domain})
     pods.config_maps["raftlog-join"] = {"addresses": address}
     (peers,) = (v for v in pods.container["env"] if v["name"] == "RAFTLOG_PEERS")
-    peers["value"] = re.search(r"'RAFTLOG_PEERS=(.*)'", readme)[1]
+    usual_peers, peers["value"] = peers["value"], re.search(r"'RAFTLOG_PEERS=(.*)'", readme)[1]
     first.kill()
     for node in network:
         pods.start(node)
@@ -206,6 +206,12 @@ def test_pods_are_restored_as_the_readme_says(pods, network):
         pods.members("add", f"{n}=raftlog-{n}.{pods.domain}:7001")
     pods.wait_for("readiness")
     assert read(network, network[3]) == "value"
+    peers["value"] = usual_peers
+    for node in network:
+        node.kill()
+        pods.start(node)
+        pods.wait_for("readiness")
+    assert read(network, network[1]) == "value"
 
 
 def test_pods_load_a_renewed_certificate(pods, network):
