@@ -108,6 +108,13 @@ def test_old_copy_of_a_sole_voter_never_rejoins(cluster, lacks_a_boot, has_learn
     assert has_loss_record(founder)
 
 
+def require_refusal_by_tools(copy, other):
+    at = f"{copy.client_address},{other.client_address}"
+    for command in ["status"], ["members"], ["backup", "--data", copy.log, "--to", "archive"]:
+        result = raftlog(*command, "--at", at, status=Exit.INCOMPATIBLE)
+        assert "several nodes lead" in result.stdout + result.stderr
+
+
 def test_tools_refuse_an_old_copy_that_leads_beside_its_cluster(cluster):
     founder = cluster.start(size=1)[1]
     backup = copy_running(founder)
@@ -126,12 +133,23 @@ def test_tools_refuse_an_old_copy_that_leads_beside_its_cluster(cluster):
     founder.log = backup
     founder.start(peers=[founder])
     cluster.wait_until(lambda: founder.try_call("DBSIZE") == 0, "the old copy leads")
-    at = ",".join(node.client_address for node in [founder, *others])
-    for command in ["status"], ["members"], ["backup", "--data", backup, "--to", "archive"]:
-        result = raftlog(*command, "--at", at, status=Exit.INCOMPATIBLE)
-        assert "several nodes lead" in result.stdout + result.stderr
+    # One of them leads, and the other follows.
+    for other in others:
+        require_refusal_by_tools(founder, other)
     founder.kill()
+    at = ",".join(node.client_address for node in [founder, *others])
     raftlog("members", "remove", founder.id, "--at", at)
+
+
+def test_tools_refuse_a_clone_that_leads_in_the_same_term(cluster):
+    original, clone = cluster.start(size=1)[1], Node(cluster, 2)
+    clone.id, clone.log = original.id, copy_running(original)
+    original.stop()
+    for node in original, clone:
+        node.start(peers=[node])
+        cluster.wait_until(lambda node=node: node.try_call("DBSIZE") == 0, "the node leads")
+    require_refusal_by_tools(clone, original)
+    raftlog("status", "--at", f"{original.client_address},{original.client_address}")
 
 
 def test_rollback_to_an_earlier_term_halts_with_a_loss_record(cluster, follower):

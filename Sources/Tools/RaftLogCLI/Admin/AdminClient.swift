@@ -110,22 +110,23 @@ struct AdminClient: Sendable {
   ///
   /// - Parameter untilLeader: Whether to abandon slow name lookups once the leader has replied.
   func fetchStatuses(untilLeader: Bool = false) async -> [NodeStatusReport] {
-    func fetchAll() async -> [NodeStatusReport] {
+    func fetchAll(isConfirmed: Bool) async -> [NodeStatusReport] {
       await withTaskGroup { group in
-        for (i, node) in nodes.enumerated() { group.addTask { (i, await fetchStatus(of: node)) } }
+        for (i, node) in nodes.enumerated() {
+          group.addTask { (i, await fetchStatus(of: node, isConfirmed: isConfirmed)) }
+        }
         var reports: [(Int, NodeStatusReport)] = []
         for await report in group {
           reports.append(report)
-          if untilLeader, report.1.isLeader { group.cancelAll() }
+          if untilLeader, !isConfirmed, report.1.isLeader { group.cancelAll() }
         }
         return reports.sorted { $0.0 < $1.0 }.map(\.1)
       }
     }
-    var reports = await fetchAll()
-    if reports.leaders.count > 1 {
-      // A deposed leader steps down before it answers a linearizable read.
-      for leader in reports.leaders { _ = await fetchStatus(of: leader.node, isConfirmed: true) }
-      reports = await fetchAll()
+    var reports = await fetchAll(isConfirmed: false)
+    if reports.nameSeveralLeaders {
+      // A deposed leader and its followers cannot serve a linearizable read, but an old copy can.
+      reports = zip(reports, await fetchAll(isConfirmed: true)).map { $1.isConfirmed ? $1 : $0 }
     }
     let newest = reports.filter { $0.leader != nil }.max { $0.term < $1.term }
     guard !reports.contains(where: \.isLeader), let leader = newest?.leader,
@@ -140,7 +141,8 @@ struct AdminClient: Sendable {
       let reply = try await send(
         ["RAFT", "STATUS"], to: node, after: isConfirmed ? ["DBSIZE"] : nil,
         timeout: .seconds(isConfirmed ? 10 : 2))
-      return NodeStatusReport(node: node, result: .success(try Self.parseStatus(reply)))
+      let fields = try Self.parseStatus(reply)
+      return NodeStatusReport(node: node, result: .success(fields), isConfirmed: isConfirmed)
     } catch {
       return NodeStatusReport(node: node, result: .failure(addingTLSHint(to: error)))
     }
@@ -247,6 +249,8 @@ struct NodeStatusReport: Sendable {
   /// The client address to which the request was sent.
   var node: PeerAddress
   var result: Result<StatusFields, ClientError>
+  /// Whether the node served a linearizable read just before it replied.
+  var isConfirmed = false
 
   var error: ClientError? { if case .failure(let error) = result { error } else { nil } }
   var fields: StatusFields? { try? result.get() }
@@ -265,10 +269,11 @@ struct NodeStatusReport: Sendable {
 }
 
 extension [NodeStatusReport] {
-  /// One report per leader. Several addresses can lead to the same node.
-  var leaders: [NodeStatusReport] {
-    var seen: Set<[String?]> = []
-    return filter { $0.isLeader && seen.insert([$0["id"], $0["term"]]).inserted }
+  /// Whether the nodes disagree on the leader. Only the epoch tells a leader from its copy.
+  var nameSeveralLeaders: Bool {
+    let led = filter { $0["leader"] ?? "none" != "none" }
+    return Set(led.map { [$0["leader"], $0["term"]] }).count > 1
+      || Set(filter(\.isLeader).map { $0["epoch"] }).count > 1
   }
 
   /// Describes why the nodes do not share their data: a summary, followed by details. Empty if they
@@ -280,10 +285,11 @@ extension [NodeStatusReport] {
       return ["the nodes belong to different clusters; check --at and --advertise-client"]
         + clusters.map { "cluster \($0): \($1.map(\.address).joined(separator: ", "))" }.sorted()
     }
-    guard leaders.count > 1 else { return [] }
+    let serving = filter(\.isConfirmed)
+    guard serving.nameSeveralLeaders else { return [] }
     return ["several nodes lead with separate data; stop any that runs on an old copy of its files"]
-      + leaders.map {
-        "\($0.address) leads term \($0.term) with the members "
+      + serving.map {
+        "\($0.address) has the leader \($0["leader"] ?? "none") in term \($0.term), and the members "
           + ($0.fields?.members ?? []).map { "\($0.id)" }.joined(separator: ", ")
       }
   }
