@@ -87,6 +87,12 @@ import Testing
     }
   }
 
+  @Test func repeatedCandidatesDoNotRestartTheSearch() {
+    let node = Node(at: [1, 2], listeningPort: 2)
+    node.peerLink.updateAddresses(Node.addresses([1, 2]))
+    #expect(node.ports == [1, 2])
+  }
+
   /// If the node's identity changes during the handshake, the link sends a new `Hello` without
   /// waiting for the reply. A peer that saw only the old identity would wait forever.
   @Test func identityChangeIsAnnouncedDuringHandshake() throws {

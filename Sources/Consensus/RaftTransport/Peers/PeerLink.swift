@@ -157,7 +157,9 @@ package final class PeerLink: @unchecked Sendable {
   /// Replaces the candidate addresses. An existing connection to any of them is kept.
   package func updateAddresses(_ addresses: [PeerAddress]) {
     let current = self.addresses[0]
-    self.addresses = addresses
+    // Every inbound handshake causes a call. Starting over each time would never get past a stale
+    // address at which another member listens.
+    if Set(addresses) != Set(self.addresses) { self.addresses = addresses }
     loggedFailures = loggedFailures.filter { addresses.contains($0.key) }
     switch state {
     case .handshaking(let channel), .open(let channel):
