@@ -22,6 +22,8 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
   case notBootstrapped(NodeID)
   /// The peer has a member's ID but not that member's data directory.
   case incarnationMismatch(NodeID)
+  /// The peer answered at the address that it advertises, and its configured ones must be tried first.
+  case unconfiguredAddress(NodeID)
 
   package var description: String {
     switch self {
@@ -45,6 +47,9 @@ package enum HandshakeError: Error, Hashable, CustomStringConvertible {
         + "replace this member with `raftlog members replace` or ClusterNode.add(_:at:replacing:)"
     case .notInitialMember(let id):
       "node \(id) is not an initial member of the cluster that this node is bootstrapping"
+    case .unconfiguredAddress(let id):
+      "node \(id) advertises an address that is not configured for it, so the configured ones are "
+        + "tried first; correct the peer list, or add the node again with its new address"
     case .notBootstrapped(let id): "node \(id) does not belong to a cluster yet"
     case .incarnationMismatch(let id):
       "the peer does not have the data directory of member \(id); if the member lost its disk, "

@@ -41,6 +41,8 @@ package struct AddressBook {
   /// limit bounds memory, because any peer that can connect can invent identities.
   private static let inboundPeersMax = 64
   private var leader: NodeID?
+  /// See `preferConfigured`.
+  private var refusedBoots: [NodeID: Boot] = [:]
   /// The index of the configuration entry from which `members` was taken.
   private var configurationIndex: LogIndex?
   private var isConfigurationCommitted = false
@@ -182,6 +184,18 @@ package struct AddressBook {
     if let expected = expectedIncarnation(of: peer.id), expected != peer.incarnation {
       throw .incarnationMismatch(peer.id)
     }
+  }
+
+  /// Refuses an advertised address once per boot of the peer, so that the link tries the configured
+  /// ones while the peer is known to run. Reports of a rollback count only from those.
+  package mutating func preferConfigured(to address: PeerAddress, boot: Boot?)
+    throws(HandshakeError)
+  {
+    let peer = address.id
+    guard !isConfigured(address), members[peer] != nil || hints.contains(where: { $0.id == peer }),
+      let boot, refusedBoots.updateValue(boot, forKey: peer) != boot
+    else { return }
+    throw .unconfiguredAddress(peer)
   }
 
   /// Returns true if the address comes from the log or the options, rather than only a handshake.

@@ -282,6 +282,7 @@ extension PeerManager: PeerDelegate {
     if address.isProbe { return try validateProbeReply(hello) }
     try admit(hello)
     try addresses.validateIncarnation(of: hello.identity)
+    try addresses.preferConfigured(to: address, boot: hello.boots.last)
     // A member's clock counts wherever its vote does, also at an address that it has advertised.
     let isFirstReply =
       (isMember(hello.identity) || addresses.isConfigured(address)) && readClocks(in: hello)

@@ -299,6 +299,8 @@ package final class PeerLink: @unchecked Sendable {
     do {
       try delegate?.validateHandshake(hello, at: addresses[0])
     } catch {
+      // The next attempt uses another address, as after a failed first handshake.
+      if case .open(let channel) = state { state = .handshaking(channel) }
       return closeConnection(reason: error.description)
     }
     guard case .handshaking(let channel) = state else { return }
