@@ -2,6 +2,8 @@
 
 import os
 import signal
+import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -81,6 +83,24 @@ def test_rollback_to_an_earlier_boot_leaves_a_loss_record(cluster, follower):
     assert has_loss_record(follower)
 
 
+def test_old_copy_is_detected_by_a_member_that_advertises_another_name(cluster):
+    founder, joiner = cluster.start(size=1)[1], Node(cluster, 2)
+    backup = copy_running(founder)
+    alias = SimpleNamespace(member=joiner.member.replace(joiner.host, "localhost"))
+    joiner.start("--join", founder.peer_address, peers=[alias])
+    raftlog("members", "add", joiner.member, "--at", founder.client_address)
+    founder.kill()
+    joiner.kill()
+    founder.log = backup
+    founder.start(peers=[founder, joiner])
+    # The link must be waiting to retry when the joiner advertises its name.
+    cluster.wait_until(lambda: founder.try_call("DBSIZE") == 0, "the old copy leads")
+    time.sleep(2)
+    joiner.start("--join", founder.peer_address, peers=[alias])
+    assert founder.wait() != Exit.OK
+    assert "old copy of a sole voter" in founder.stderr
+
+
 @pytest.mark.parametrize(
     "lacks_a_boot, has_learner", [(False, False), (True, False), (False, True)]
 )
@@ -112,7 +132,7 @@ def require_refusal_by_tools(copy, other):
     at = f"{copy.client_address},{other.client_address}"
     for command in ["status"], ["members"], ["backup", "--data", copy.log, "--to", "archive"]:
         result = raftlog(*command, "--at", at, status=Exit.INCOMPATIBLE)
-        assert "several nodes lead" in result.stdout + result.stderr
+        assert "have diverged" in result.stdout + result.stderr
 
 
 def test_tools_refuse_an_old_copy_that_leads_beside_its_cluster(cluster):

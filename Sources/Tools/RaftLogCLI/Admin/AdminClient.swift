@@ -110,23 +110,21 @@ struct AdminClient: Sendable {
   ///
   /// - Parameter untilLeader: Whether to abandon slow name lookups once the leader has replied.
   func fetchStatuses(untilLeader: Bool = false) async -> [NodeStatusReport] {
-    func fetchAll(isConfirmed: Bool) async -> [NodeStatusReport] {
-      await withTaskGroup { group in
-        for (i, node) in nodes.enumerated() {
-          group.addTask { (i, await fetchStatus(of: node, isConfirmed: isConfirmed)) }
-        }
-        var reports: [(Int, NodeStatusReport)] = []
-        for await report in group {
-          reports.append(report)
-          if untilLeader, !isConfirmed, report.1.isLeader { group.cancelAll() }
-        }
-        return reports.sorted { $0.0 < $1.0 }.map(\.1)
+    var reports = await withTaskGroup { group in
+      for (i, node) in nodes.enumerated() { group.addTask { (i, await fetchStatus(of: node)) } }
+      var reports: [(Int, NodeStatusReport)] = []
+      for await report in group {
+        reports.append(report)
+        if untilLeader, report.1.isLeader { group.cancelAll() }
       }
+      return reports.sorted { $0.0 < $1.0 }.map(\.1)
     }
-    var reports = await fetchAll(isConfirmed: false)
-    if reports.nameSeveralLeaders {
-      // A deposed leader and its followers cannot serve a linearizable read, but an old copy can.
-      reports = zip(reports, await fetchAll(isConfirmed: true)).map { $1.isConfirmed ? $1 : $0 }
+    // Epochs differ while a node lags, or if a copy of a directory has elected itself.
+    if Set(reports.compactMap { $0["epoch"] }).count > 1 {
+      for i in reports.indices where reports[i]["ready"] == "yes" {
+        let later = await fetchStatus(of: reports[i].node, isConfirmed: true)
+        reports[i].conflict = reports.first(where: later.lacksCommits)?.address
+      }
     }
     let newest = reports.filter { $0.leader != nil }.max { $0.term < $1.term }
     guard !reports.contains(where: \.isLeader), let leader = newest?.leader,
@@ -141,8 +139,7 @@ struct AdminClient: Sendable {
       let reply = try await send(
         ["RAFT", "STATUS"], to: node, after: isConfirmed ? ["DBSIZE"] : nil,
         timeout: .seconds(isConfirmed ? 10 : 2))
-      let fields = try Self.parseStatus(reply)
-      return NodeStatusReport(node: node, result: .success(fields), isConfirmed: isConfirmed)
+      return NodeStatusReport(node: node, result: .success(try Self.parseStatus(reply)))
     } catch {
       return NodeStatusReport(node: node, result: .failure(addingTLSHint(to: error)))
     }
@@ -249,8 +246,8 @@ struct NodeStatusReport: Sendable {
   /// The client address to which the request was sent.
   var node: PeerAddress
   var result: Result<StatusFields, ClientError>
-  /// Whether the node served a linearizable read just before it replied.
-  var isConfirmed = false
+  /// The address of a node whose committed entries this one lacked after a linearizable read.
+  var conflict: String?
 
   var error: ClientError? { if case .failure(let error) = result { error } else { nil } }
   var fields: StatusFields? { try? result.get() }
@@ -266,18 +263,21 @@ struct NodeStatusReport: Sendable {
   var leader: PeerAddress? { PeerAddress("\(self["leader"] ?? "")=\(self["leader_client"] ?? "")") }
 
   subscript(name: String) -> String? { fields?[name] }
+
+  /// Returns whether this report, which must follow a linearizable read that began after `earlier`,
+  /// shows a shorter or a different history.
+  func lacksCommits(of earlier: NodeStatusReport) -> Bool {
+    guard let commit = self["commit"].flatMap({ LogIndex($0) }),
+      let earlierCommit = earlier["commit"].flatMap({ LogIndex($0) })
+    else { return false }
+    let isLevel = [self["applied"], earlier["applied"]].allSatisfy { $0 == "\(commit)" }
+    return commit < earlierCommit || isLevel && self["epoch"] != earlier["epoch"]
+  }
 }
 
 extension [NodeStatusReport] {
-  /// Whether the nodes disagree on the leader. Only the epoch tells a leader from its copy.
-  var nameSeveralLeaders: Bool {
-    let led = filter { $0["leader"] ?? "none" != "none" }
-    return Set(led.map { [$0["leader"], $0["term"]] }).count > 1
-      || Set(filter(\.isLeader).map { $0["epoch"] }).count > 1
-  }
-
   /// Describes why the nodes do not share their data: a summary, followed by details. Empty if they
-  /// have at most one leader, and are in one cluster together with the node of an `earlier` report.
+  /// have no `conflict`, and are in one cluster together with the node of an `earlier` report.
   func splits(earlier: NodeStatusReport? = nil) -> [String] {
     let members = ([earlier].compactMap(\.self) + self).filter { $0["cluster"] != nil }
     let clusters = Dictionary(grouping: members) { $0["cluster"]! }
@@ -285,13 +285,11 @@ extension [NodeStatusReport] {
       return ["the nodes belong to different clusters; check --at and --advertise-client"]
         + clusters.map { "cluster \($0): \($1.map(\.address).joined(separator: ", "))" }.sorted()
     }
-    let serving = filter(\.isConfirmed)
-    guard serving.nameSeveralLeaders else { return [] }
-    return ["several nodes lead with separate data; stop any that runs on an old copy of its files"]
-      + serving.map {
-        "\($0.address) has the leader \($0["leader"] ?? "none") in term \($0.term), and the members "
-          + ($0.fields?.members ?? []).map { "\($0.id)" }.joined(separator: ", ")
-      }
+    let conflicts = compactMap { node in
+      node.conflict.map { "\(node.address) and \($0) disagree on the committed entries" }
+    }
+    return conflicts.isEmpty
+      ? [] : ["the nodes have diverged; stop any that runs on a copy of its files"] + conflicts
   }
 
   /// Throws if there are `splits`, because the result would depend on the node that is asked.

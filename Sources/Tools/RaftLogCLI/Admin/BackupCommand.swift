@@ -27,7 +27,7 @@ struct BackupCommand: RaftlogCommand {
 
       The exit status is 0 only if the backup has every write that the directory shows as possibly \
       acknowledged. It is 3 if some are missing, and 4 if the archive has a fork or the nodes in \
-      --at have split. A member may lag without knowing it, so pass --at, or check the printed time.
+      --at have diverged. A member may lag without knowing it, so pass --at, or check the printed time.
       """)
 
   @OptionGroup var data: DataOptions

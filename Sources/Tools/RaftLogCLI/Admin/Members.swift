@@ -15,7 +15,7 @@ struct Members: ParsableCommand {
       Exit status:
          0  success
          2  a remaining voter has corruption that it could not repair
-         4  the addresses belong to different clusters, or to several leaders
+         4  the addresses belong to different clusters, or to diverged copies
          5  the leader is unavailable, access was denied, or the outcome of the
             change is unknown
         65  the leader rejected the change
