@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.output import has_line, quiet
+from harness.privileges import system_call
 from harness.process import Exit, raftlog, run, walinspect
 from harness.toolchain import run_tool
 
@@ -68,6 +69,19 @@ def test_argument_with_invalid_utf8_is_rejected(command, position):
     result = run(*command.split(), os.fsdecode(b"not\xfftext"), status=Exit.USAGE)
     assert has_line(result.stderr, rf"argument {position}.*not\\xfftext.*UTF-8")
     assert os.listdir() == []
+
+
+@pytest.mark.root
+@pytest.mark.linux
+@pytest.mark.parametrize("command", ["raftlog append --data log", "walinspect verify log"])
+def test_command_fails_without_proc(command):
+    def hide_proc():
+        new_mount_namespace, recursive_private = 0x20000, 0x4000 | 0x40000
+        system_call("unshare", new_mount_namespace)
+        system_call("mount", None, b"/", None, recursive_private, None)
+        system_call("mount", b"none", b"/proc", b"tmpfs", 0, None)
+
+    assert "mount /proc" in run(*command.split(), preexec_fn=hide_proc, status=Exit.USAGE).stderr
 
 
 @pytest.mark.parametrize("count", ["0", "00", "x"])

@@ -3,7 +3,6 @@ import Testing
 
 @Suite struct ArgumentsTests {
   @Test func validUTF8IsAccepted() throws {
-    try Arguments.validateUTF8([])
     let arguments = ["raftlog", "größer\u{FFFD}"]
     try Arguments.validateUTF8(arguments.map { Array($0.utf8) })
   }
@@ -17,5 +16,9 @@ import Testing
   /// The program name may be invalid UTF-8, because it is never used as a path.
   @Test func programNameIsNotValidated() throws {
     try Arguments.validateUTF8([[0xFF], Array("read".utf8)])
+  }
+
+  @Test func missingProgramNameIsRejected() {
+    #expect(throws: CommandFailure.self) { try Arguments.validateUTF8([]) }
   }
 }

@@ -13,8 +13,8 @@ import LogBuffers
 /// `CommandLine.arguments` silently replaces invalid UTF-8, which would make a path refer to a
 /// different file.
 package enum Arguments {
-  /// Exits with status 64 if an argument is not valid UTF-8. Call this before parsing the
-  /// arguments.
+  /// Exits with status 64 if the arguments are unavailable, or one is not valid UTF-8. Call this
+  /// before parsing them.
   ///
   /// - Parameter program: The program name for the error message.
   package static func requireUTF8(for program: String) {
@@ -28,6 +28,11 @@ package enum Arguments {
 
   /// Throws if an argument is not valid UTF-8. The first element, the program name, is ignored.
   package static func validateUTF8(_ arguments: [[UInt8]]) throws(CommandFailure) {
+    // The Swift runtime finds the arguments through /proc. Without them, a command would print its
+    // help text and succeed.
+    guard !arguments.isEmpty else {
+      throw CommandFailure(.usage, "cannot read the arguments; mount /proc for this process")
+    }
     for (i, argument) in arguments.enumerated().dropFirst()
     where String(validating: argument, as: UTF8.self) == nil {
       throw CommandFailure(
