@@ -206,7 +206,7 @@ def test_pods_are_restored_as_the_readme_says(pods, network):
         pods.members("add", f"{n}=raftlog-{n}.{pods.domain}:7001")
     pods.wait_for("readiness")
     assert read(network, network[3]) == "value"
-    peers["value"] = usual_peers
+    peers["value"], pods.config_maps = usual_peers, {}
     for node in network:
         node.kill()
         pods.start(node)
