@@ -156,7 +156,13 @@ def test_tools_refuse_an_old_copy_that_leads_beside_its_cluster(cluster):
     # One of them leads, and the other follows.
     for other in others:
         require_refusal_by_tools(founder, other)
+    # The copy gets the longer log, and the other node cannot serve a read.
+    others[1].stop()
+    for _ in range(50):
+        founder.call("INCR", "counter")
+    require_refusal_by_tools(founder, others[0])
     founder.kill()
+    others[1].start("--join", others[0].peer_address, peers=[others[1]])
     at = ",".join(node.client_address for node in [founder, *others])
     raftlog("members", "remove", founder.id, "--at", at)
 

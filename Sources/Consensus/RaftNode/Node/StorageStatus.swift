@@ -50,8 +50,8 @@ public struct StorageStatus: Hashable, Sendable {
   public var archive: ArchiveStatus?
   /// The ID of the cluster that the log belongs to.
   public var group: UID
-  /// The epoch of the last applied entry.
-  package var epoch: UInt64?
+  /// The recent epochs of the applied entries.
+  package var epochs = EpochHistory()
 }
 
 extension Node {

@@ -70,7 +70,7 @@ final class OpenMember: @unchecked Sendable {
     storage.damagedFiles = damage.listedFiles
     storage.unrepairedFileCount = damage.unrepaired.count
     if applyScheduler.unreadableIndex > node.applied { storage.isBlockedOnRepair = true }
-    storage.epoch = applyScheduler.applier.epochs.epochs.last?.id
+    storage.epochs = applyScheduler.applier.epochs
     storage.archive = archiver?.currentStatus(of: self)
     return storage
   }

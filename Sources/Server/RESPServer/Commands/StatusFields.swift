@@ -49,7 +49,8 @@ package struct StatusFields: Sendable {
     }
   }
 
-  /// Creates the fields of `RAFT STATUS`.
+  /// Creates the fields of `RAFT STATUS`. `storage` must not be older than `status`, so that its
+  /// epochs cover the applied entries.
   init(_ status: Status, _ storage: StorageStatus, _ readiness: Readiness, isMemoryFull: Bool) {
     self.init(status)
     add("ready", yes: readiness.isReady)
@@ -58,7 +59,8 @@ package struct StatusFields: Sendable {
       add("detail", readiness.message)
     }
     add("cluster", storage.group)
-    add("epoch", storage.epoch)
+    let epochs = storage.epochs.epochs.map { "\($0.firstIndex)=\(String($0.id, radix: 16))" }
+    add("epochs", epochs.isEmpty ? nil : epochs.joined(separator: ","))
     add("memory_full", yes: isMemoryFull)
     add("disk_full", yes: storage.isDiskFull)
     if let capacity = storage.capacityBytes, let threshold = storage.thresholdBytes {

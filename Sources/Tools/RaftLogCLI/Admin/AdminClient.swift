@@ -1,5 +1,6 @@
 import ArgumentParser
 import Configuration
+import LogFormat
 import NIOCore
 import RESPCodec
 import RESPServer
@@ -119,11 +120,15 @@ struct AdminClient: Sendable {
       }
       return reports.sorted { $0.0 < $1.0 }.map(\.1)
     }
-    // Epochs differ while a node lags, or if a copy of a directory has elected itself.
-    if Set(reports.compactMap { $0["epoch"] }).count > 1 {
-      for i in reports.indices where reports[i]["ready"] == "yes" {
+    for i in reports.indices {
+      reports[i].conflict = reports[..<i].first(where: reports[i].contradicts)?.address
+    }
+    // A node may lag too far for that comparison, but then it cannot serve a linearizable read.
+    if Set(reports.compactMap { $0.epochs.epochs.last?.id }).count > 1 {
+      for i in reports.indices where reports[i]["ready"] == "yes" && reports[i].conflict == nil {
         let later = await fetchStatus(of: reports[i].node, isConfirmed: true)
-        reports[i].conflict = reports.first(where: later.lacksCommits)?.address
+        guard let commit = later.index("commit") else { continue }
+        reports[i].conflict = reports.first { $0.index("commit") ?? 0 > commit }?.address
       }
     }
     let newest = reports.filter { $0.leader != nil }.max { $0.term < $1.term }
@@ -246,7 +251,7 @@ struct NodeStatusReport: Sendable {
   /// The client address to which the request was sent.
   var node: PeerAddress
   var result: Result<StatusFields, ClientError>
-  /// The address of a node whose committed entries this one lacked after a linearizable read.
+  /// The address of a node whose committed entries this one will never have.
   var conflict: String?
 
   var error: ClientError? { if case .failure(let error) = result { error } else { nil } }
@@ -264,14 +269,21 @@ struct NodeStatusReport: Sendable {
 
   subscript(name: String) -> String? { fields?[name] }
 
-  /// Returns whether this report, which must follow a linearizable read that began after `earlier`,
-  /// shows a shorter or a different history.
-  func lacksCommits(of earlier: NodeStatusReport) -> Bool {
-    guard let commit = self["commit"].flatMap({ LogIndex($0) }),
-      let earlierCommit = earlier["commit"].flatMap({ LogIndex($0) })
-    else { return false }
-    let isLevel = [self["applied"], earlier["applied"]].allSatisfy { $0 == "\(commit)" }
-    return commit < earlierCommit || isLevel && self["epoch"] != earlier["epoch"]
+  func index(_ name: String) -> LogIndex? { self[name].flatMap { LogIndex($0) } }
+
+  var epochs: EpochHistory {
+    (self["epochs"] ?? "").split(separator: ",").reduce(into: EpochHistory()) { history, text in
+      let parts = text.split(separator: "=")
+      guard parts.count == 2, let first = LogIndex(parts[0]), let id = UInt64(parts[1], radix: 16)
+      else { return }
+      history.begin(id, at: first)
+    }
+  }
+
+  /// Returns whether the two nodes have applied different entries at the same index.
+  func contradicts(_ other: NodeStatusReport) -> Bool {
+    let common = min(index("applied") ?? 0, other.index("applied") ?? 0)
+    return Set([self, other].compactMap { $0.epochs.epoch(at: common) }).count > 1
   }
 }
 

@@ -26,8 +26,9 @@ struct BackupCommand: RaftlogCommand {
       with the same archive to add only the new data. See also `raftlog restore`.
 
       The exit status is 0 only if the backup has every write that the directory shows as possibly \
-      acknowledged. It is 3 if some are missing, and 4 if the archive has a fork or the nodes in \
-      --at have diverged. A member may lag without knowing it, so pass --at, or check the printed time.
+      acknowledged. It is 3 if some are missing, and 4 if the archive has a fork or reachable \
+      nodes in --at have applied different entries. A member may lag without knowing it, so pass \
+      --at, or check the printed time.
       """)
 
   @OptionGroup var data: DataOptions
@@ -105,9 +106,8 @@ struct BackupCommand: RaftlogCommand {
     var problems: [String] = []
     for node in client.nodes {
       let report = blocking { await client.fetchStatus(of: node, isConfirmed: true) }
-      if let commit = report["commit"].flatMap({ LogIndex($0) }),
-        let group = report["cluster"].flatMap({ UID($0) }),
-        let epoch = report["epoch"].flatMap({ UInt64($0) })
+      if let commit = report.index("commit"), let group = report["cluster"].flatMap({ UID($0) }),
+        let epoch = report.epochs.epochs.last?.id
       {
         return (job.committed, job.epoch, job.group) = (commit, epoch, group)
       }

@@ -30,8 +30,9 @@ struct StatusCommand: RaftlogCommand {
       If the leader is not in --at, it is contacted at the client address that it advertises.
 
       The exit status is 2 if a node has unrepairable entries or `raftlog scrub` found replicas \
-      that differ, 4 if the nodes are in different clusters or have diverged, 5 if none of them is a \
-      ready leader, 1 if a listed node is unreachable, not ready or cannot archive, and 0 otherwise.
+      that differ, 4 if the nodes are in different clusters or have applied different entries, 5 if \
+      none of them is a ready leader, 1 if a listed node is unreachable, not ready or cannot \
+      archive, and 0 otherwise.
       """)
 
   @OptionGroup var connection: ConnectionOptions
