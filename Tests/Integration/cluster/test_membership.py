@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import Node, Workload, client_addresses, free_port
-from harness.process import kill_children, raftlog
+from harness.process import Exit, kill_children, raftlog
 
 
 def measure_election(cluster, name):
@@ -61,6 +61,31 @@ def test_rolling_replacement_stalls_clients_no_longer_than_two_elections(cluster
     cluster.stop_and_verify()
     print(f"outages: replacements {outages} ms, slowest election {election} ms")
     assert max(outages) <= 2 * election
+
+
+def test_learner_is_replaced_with_a_learner(cluster):
+    voter = cluster.start(size=1)[1]
+    old, new = Node(cluster, 2), Node(cluster, 3)
+    at = "--at", voter.client_address
+    for node in old, new:
+        node.start("--join", voter.peer_address, peers=[node])
+    raftlog("members", "add", "--learner", old.member, *at)
+    raftlog("members", "replace", old.id, old.member, *at, status=Exit.BAD_INPUT)
+    old.kill()
+    raftlog("members", "replace", old.id, new.member, *at)
+    members = {id: suffrage for id, _, suffrage in voter.call("RAFT", "MEMBERS")}
+    assert members == {voter.id: "voter", new.id: "learner"}
+
+
+def test_dead_voter_is_removed_right_after_another_has_died(cluster):
+    cluster.start(size=5)
+    leader = cluster.leader()
+    dead = [leader, next(node for node in cluster if node is not leader)]
+    for node in dead:
+        node.kill()
+    for node in dead:
+        raftlog("members", "remove", node.id, "--at", client_addresses(cluster))
+    assert len(cluster.leader().call("RAFT", "MEMBERS")) == 3
 
 
 @pytest.mark.parametrize(

@@ -70,7 +70,8 @@ struct Members: ParsableCommand {
 
   struct Replace: RaftlogCommand {
     static let configuration = CommandConfiguration(
-      abstract: "Replaces a member with a new node and waits for completion.")
+      abstract: "Replaces a member with a new node and waits for completion.",
+      discussion: "A learner is replaced with a learner, and any other member with a voter.")
 
     @Argument(help: "The ID of the member to remove.")
     var old: NodeID
@@ -82,6 +83,13 @@ struct Members: ParsableCommand {
 
     func execute() throws -> ExitStatus {
       let session = try MembershipSession(connection)
+      let suffrage = try session.members().first { $0.id == old }?.fields["suffrage"]
+      if suffrage == "learner", node.id != old {
+        try session.scrubVoters(beforeRemoving: old)
+        try session.submit(["RAFT", "ADD", "\(node.id)", node.address, "LEARNER"])
+        try session.submit(["RAFT", "REMOVE", "\(old)"])
+        return .clean
+      }
       try session.scrubVoters(beforeRemoving: old, for: node.id)
       try session.submit(["RAFT", "REPLACE", "\(old)", "\(node.id)", node.address])
       try session.waitUntilVoter(node.id, replacing: old)

@@ -65,6 +65,7 @@ final class MembershipSession {
         try listed.first { $0["id"] == "\(voter)" }
         ?? advertised.map { node in try fetch { [await $0.fetchStatus(of: node)] }[0] }
       guard let report, report.error == nil else {
+        if try waitUntilUnresponsive(voter) { continue }
         throw CommandFailure(
           .ioError, "cannot reach node \(voter) to scrub it; list its address in --at")
       }
@@ -77,6 +78,16 @@ final class MembershipSession {
         "node \(id) was not removed, because node \(voter) failed its scrub: \(reason); repair "
           + "that node, or skip the check with RAFT \(successor == nil ? "REMOVE" : "REPLACE")")
     }
+  }
+
+  /// Returns whether the leader soon reports a member as failed, which takes an election timeout.
+  private func waitUntilUnresponsive(_ id: NodeID) throws -> Bool {
+    let deadline = ContinuousClock.now + .seconds(5)
+    while try members().first(where: { $0.id == id })?.fields["responsive"] != "no" {
+      guard ContinuousClock.now < deadline else { return false }
+      Pause.milliseconds(100)
+    }
+    return true
   }
 
   /// Waits until the node is a voter in the committed configuration. With `allowsLearner`, a
