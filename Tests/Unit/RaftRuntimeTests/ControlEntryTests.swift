@@ -1,0 +1,20 @@
+import LogBuffers
+import RaftRuntime
+import Testing
+
+@Suite struct ControlEntryTests {
+  /// Logs of 0.1.0 contain these bytes, and the golden directories have only some of them.
+  @Test func encodingIsFrozen() throws {
+    let encodings: [ControlEntry: Bytes] = [
+      .version(0x102): [2, 2, 1, 0, 0],
+      .initialState([7, 8]): [3, 7, 8],
+      .comparison(id: 0x102): [4, 2, 1, 0, 0, 0, 0, 0, 0],
+      .tick: [5],
+      .recovery(nonce: 0x102): [6, 2, 1, 0, 0, 0, 0, 0, 0],
+    ]
+    for (entry, bytes) in encodings {
+      #expect(entry.encoded == bytes)
+      #expect(try ControlEntry(decoding: bytes) == entry)
+    }
+  }
+}
