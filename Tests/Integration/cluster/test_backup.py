@@ -6,7 +6,9 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
@@ -197,6 +199,20 @@ def test_backup_of_a_stale_member_fails_if_the_cluster_is_asked(cluster):
     assert "The last entry is from" in raftlog(*arguments).stdout
     result = raftlog(*arguments, "--at", client_addresses(cluster), status=Exit.FILE_MISSING)
     assert "lacks the committed" in result.stderr
+
+
+def test_backup_that_waits_for_its_member_survives_an_election(cluster):
+    leader = cluster.start().leader()
+    member, successor = (node for node in cluster if node is not leader)
+    wait_for_commit_hint(member)
+    member.process.send_signal(signal.SIGSTOP)
+    leader.call("SET", "key", 1)
+    at = leader.client_address
+    backup = spawn("raftlog", "backup", "--data", member.log, "--to", "archive", "--at", at)
+    time.sleep(0.5)
+    leader.try_call("RAFT", "TRANSFER", successor.id)
+    member.process.send_signal(signal.SIGCONT)
+    assert backup.wait(60) == Exit.OK
 
 
 @pytest.mark.extended

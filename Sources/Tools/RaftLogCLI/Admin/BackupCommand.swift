@@ -76,11 +76,24 @@ struct BackupCommand: RaftlogCommand {
     let progress = ProgressLine("backing up")
     let directory = try POSIXDirectory(path: data.path)
     let age = TimeSpan(retention)?.duration
-    let job = BackupJob(directory, to: archive, retention: age, progress: progress.show(fraction:))
-    job.abandoned = abandon.compactMap { ArchiveHistory($0) }
-    if let at { try confirmCommit(of: job, with: AdminClient(at: at, credentials)) }
+    let client = try at.map { try AdminClient(at: $0, credentials) }
+    func makeJob() throws -> BackupJob {
+      let job = BackupJob(
+        directory, to: archive, retention: age, progress: progress.show(fraction:))
+      job.abandoned = abandon.compactMap { ArchiveHistory($0) }
+      if let client { try confirmCommit(of: job, with: client) }
+      return job
+    }
+    var job = try makeJob()
     let isNew = (try? POSIXDirectory(path: archive.store.location)) == nil
-    let result = Result(catching: job.run)
+    var result = Result(catching: job.run)
+    // After an election, the directory has an epoch that the cluster has yet to confirm.
+    for _ in 0..<3 {
+      guard case .failure(let error as ArchiveError) = result, error.code == .foreign,
+        let next = try? makeJob(), next.epoch != job.epoch
+      else { break }
+      (job, result) = (next, Result(catching: next.run))
+    }
     progress.clear()
     if case .failure = result, job.pruned.count > 0 {
       try StandardOutput.line("Pruned \(job.pruned.summary).")
