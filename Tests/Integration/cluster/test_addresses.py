@@ -84,6 +84,16 @@ def test_unanswered_name_delays_neither_other_peers_nor_shutdown(network, names)
         assert node.process.wait(20) == Exit.OK
 
 
+def test_members_compares_nodes_whose_names_resolve_slowly(network, names):
+    network.arguments, names.delay = (), 0.5
+    for node in network[1], network[2]:
+        node.start(peers=[node])
+        wait_for_write(node)
+    at = f"{network[1].client_address},node2.test:{network[2].client_port}"
+    result = raftlog("members", "--at", at, status=Exit.INCOMPATIBLE, preexec_fn=network[3].enter)
+    assert "different clusters" in result.stderr
+
+
 @pytest.mark.extended
 def test_cluster_forms_with_slow_answers_and_dead_addresses(network, names):
     names.delay = 2.5

@@ -167,6 +167,20 @@ def test_tools_refuse_an_old_copy_that_leads_beside_its_cluster(cluster):
     raftlog("members", "remove", founder.id, "--at", at)
 
 
+def test_tools_refuse_a_clone_at_the_address_that_the_leader_advertises(cluster):
+    leader, clone, follower = cluster.start(size=1)[1], Node(cluster, 3), Node(cluster, 2)
+    clone.id, clone.log = leader.id, copy_running(leader)
+    leader.stop()
+    leader.start("--advertise-client", clone.client_address)
+    follower.start("--join", leader.peer_address, peers=[follower])
+    raftlog("members", "add", follower.member, "--at", leader.client_address)
+    clone.start(peers=[clone])
+    cluster.wait_until(lambda: clone.try_call("DBSIZE") == 0, "the clone leads")
+    for command in "status", "members":
+        result = raftlog(command, "--at", follower.client_address, status=Exit.INCOMPATIBLE)
+        assert "have diverged" in result.stdout + result.stderr
+
+
 def test_tools_refuse_a_clone_that_leads_in_the_same_term(cluster):
     original, clone = cluster.start(size=1)[1], Node(cluster, 2)
     clone.id, clone.log = original.id, copy_running(original)

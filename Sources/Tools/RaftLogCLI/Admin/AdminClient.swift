@@ -108,17 +108,16 @@ struct AdminClient: Sendable {
   /// Sends `RAFT STATUS` to all nodes concurrently. The results are in the order of `--at`.
   ///
   /// If none of the nodes is the leader, the last result is from the leader that they report.
-  ///
-  /// - Parameter untilLeader: Whether to abandon slow name lookups once the leader has replied.
-  func fetchStatuses(untilLeader: Bool = false) async -> [NodeStatusReport] {
+  func fetchStatuses() async -> [NodeStatusReport] {
     var reports = await withTaskGroup { group in
       for (i, node) in nodes.enumerated() { group.addTask { (i, await fetchStatus(of: node)) } }
-      var reports: [(Int, NodeStatusReport)] = []
-      for await report in group {
-        reports.append(report)
-        if untilLeader, report.1.isLeader { group.cancelAll() }
-      }
-      return reports.sorted { $0.0 < $1.0 }.map(\.1)
+      return await group.reduce(into: []) { $0.append($1) }.sorted { $0.0 < $1.0 }.map(\.1)
+    }
+    let newest = reports.filter { $0.leader != nil }.max { $0.term < $1.term }
+    if !reports.contains(where: \.isLeader), let leader = newest?.leader,
+      !nodes.contains(where: { $0.address == leader.address })
+    {
+      reports.append(await fetchStatus(of: leader))
     }
     for i in reports.indices {
       reports[i].conflict = reports[..<i].first(where: reports[i].contradicts)?.address
@@ -131,11 +130,7 @@ struct AdminClient: Sendable {
         reports[i].conflict = reports.first { $0.index("commit") ?? 0 > commit }?.address
       }
     }
-    let newest = reports.filter { $0.leader != nil }.max { $0.term < $1.term }
-    guard !reports.contains(where: \.isLeader), let leader = newest?.leader,
-      !nodes.contains(where: { $0.address == leader.address })
-    else { return reports }
-    return reports + [await fetchStatus(of: leader)]
+    return reports
   }
 
   /// With `isConfirmed`, the node first has to serve a linearizable read.

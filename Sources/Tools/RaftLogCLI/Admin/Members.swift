@@ -63,7 +63,7 @@ struct Members: ParsableCommand {
       let session = try MembershipSession(connection)
       let command = ["RAFT", "ADD", "\(node.id)", node.address] + (learner ? ["LEARNER"] : [])
       try session.submit(command)
-      if !learner { try session.waitUntilVoter(node.id, allowsLearner: true) }
+      if !learner { try session.wait(for: node.id, until: .voterUnlessLearner) }
       return .clean
     }
   }
@@ -85,14 +85,15 @@ struct Members: ParsableCommand {
       let session = try MembershipSession(connection)
       let suffrage = try session.members().first { $0.id == old }?.fields["suffrage"]
       if suffrage == "learner", node.id != old {
-        try session.scrubVoters(beforeRemoving: old)
         try session.submit(["RAFT", "ADD", "\(node.id)", node.address, "LEARNER"])
+        try session.wait(for: node.id, until: .caughtUp)
+        try session.scrubVoters(beforeRemoving: old)
         try session.submit(["RAFT", "REMOVE", "\(old)"])
         return .clean
       }
       try session.scrubVoters(beforeRemoving: old, for: node.id)
       try session.submit(["RAFT", "REPLACE", "\(old)", "\(node.id)", node.address])
-      try session.waitUntilVoter(node.id, replacing: old)
+      try session.wait(for: node.id, until: .voter, replacing: old)
       return .clean
     }
   }
@@ -109,7 +110,7 @@ struct Members: ParsableCommand {
     func execute() throws -> ExitStatus {
       let session = try MembershipSession(connection)
       try session.submit(["RAFT", "PROMOTE", "\(id)"])
-      try session.waitUntilVoter(id)
+      try session.wait(for: id, until: .voter)
       return .clean
     }
   }

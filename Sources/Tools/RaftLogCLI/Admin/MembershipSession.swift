@@ -14,6 +14,8 @@ final class MembershipSession {
   private let client: AdminClient
   /// The first report that named a cluster.
   private var first: NodeStatusReport?
+  /// The report of the last leader that was compared with the listed nodes.
+  private var leader: NodeStatusReport?
   /// How long to wait for a leader.
   private static let leaderTimeout = Duration.seconds(15)
   /// How long to wait for a new member that neither applies entries nor receives a file.
@@ -67,7 +69,9 @@ final class MembershipSession {
       guard let report, report.error == nil else {
         if try waitUntilUnresponsive(voter) { continue }
         throw CommandFailure(
-          .ioError, "cannot reach node \(voter) to scrub it; list its address in --at")
+          .ioError,
+          "cannot reach node \(voter) to scrub it; list its address in --at or, if it has failed, "
+            + "retry once `raftlog members` shows that")
       }
       progress.show("node \(voter)")
       guard let reason = try Scrub.send("SCRUB", to: report.replier, with: client).errorMessage
@@ -80,7 +84,7 @@ final class MembershipSession {
     }
   }
 
-  /// Returns whether the leader soon reports a member as failed, which takes an election timeout.
+  /// Returns whether the leader soon reports a member as failed, which takes it a while to notice.
   private func waitUntilUnresponsive(_ id: NodeID) throws -> Bool {
     let deadline = ContinuousClock.now + .seconds(5)
     while try members().first(where: { $0.id == id })?.fields["responsive"] != "no" {
@@ -90,11 +94,17 @@ final class MembershipSession {
     return true
   }
 
-  /// Waits until the node is a voter in the committed configuration. With `allowsLearner`, a
-  /// `learner` is no error, because adding a member only changes its address.
-  func waitUntilVoter(_ id: NodeID, replacing old: NodeID? = nil, allowsLearner: Bool = false)
-    throws
-  {
+  /// What a command waits for.
+  enum Goal {
+    /// The node is a voter in the committed configuration.
+    case voter
+    /// The same, unless it is a learner: adding a member again only changes its address.
+    case voterUnlessLearner
+    /// The node has applied the log.
+    case caughtUp
+  }
+
+  func wait(for id: NodeID, until goal: Goal, replacing old: NodeID? = nil) throws {
     let progress = ProgressLine("node \(id) is catching up")
     var (position, lastProgress) = ([String?](), ContinuousClock.now)
     var (receivedBytes, restartCount) = (0, 0)
@@ -102,7 +112,7 @@ final class MembershipSession {
     while true {
       let leader = try findLeader().fields
       guard let member = leader.members.first(where: { $0.id == id }) else {
-        throw CommandFailure(.ioError, "node \(id) was removed before it became a voter")
+        throw CommandFailure(.ioError, "node \(id) was removed before it had caught up")
       }
       if member.fields["suffrage"] == "voter" {
         // A new leader may have discarded the promotion.
@@ -114,9 +124,9 @@ final class MembershipSession {
         throw CommandFailure(
           .badInput, "node \(id) is a voter, but node \(old) is still a member; remove it")
       }
-      if member.fields["suffrage"] == "learner" {
+      if member.fields["suffrage"] == "learner", goal != .caughtUp {
         let advice = "node \(id) is a learner; run `raftlog members promote \(id)` to promote it"
-        guard allowsLearner else { throw CommandFailure(.badInput, advice) }
+        guard goal == .voterUnlessLearner else { throw CommandFailure(.badInput, advice) }
         return try StandardOutput.line(advice)
       }
       // A node whose state machine is stuck keeps storing entries, so `match` is no sign of
@@ -131,6 +141,7 @@ final class MembershipSession {
         mayBeRestoring = received == file.last && member.fields["responsive"] == "yes"
         hasCaughtUp = false
       } else if member.fields["applied"].flatMap({ LogIndex($0) }) ?? 0 >= previousLast {
+        if goal == .caughtUp { return }
         // Further entries bring a node that keeps up no closer to its promotion.
         hasCaughtUp = true
       }
@@ -142,8 +153,11 @@ final class MembershipSession {
         throw CommandFailure(
           .ioError,
           "node \(id) has made no progress for 60 seconds; check that it is running and has disk "
-            + "space, and read its log. It will become a voter once it has the entries and room, "
-            + "unless you remove it or add it with --learner.")
+            + "space, and read its log. "
+            + (goal == .caughtUp
+              ? "Then repeat the command."
+              : "It will become a voter once it has the entries and room, unless you remove it or "
+                + "add it with --learner."))
       }
       progress.show("\(member.fields["lag"] ?? "all") entries remaining")
       Pause.milliseconds(100)
@@ -181,13 +195,19 @@ final class MembershipSession {
   }
 
   private func findLeader() throws -> (node: PeerAddress, fields: StatusFields) {
+    // Asking all nodes again would wait for each one that is unreachable.
+    if let leader {
+      let report = try fetch { [await $0.fetchStatus(of: leader.replier)] }[0]
+      if report.isLeader, report.term == leader.term, let fields = report.fields {
+        return (leader.replier, fields)
+      }
+    }
     let deadline = ContinuousClock.now + Self.leaderTimeout
     let progress = ProgressLine("waiting for a leader")
     while true {
-      let reports = try fetch { await $0.fetchStatuses(untilLeader: true) }
-      if let leader = reports.first(where: \.isLeader), let fields = leader.fields {
-        return (leader.replier, fields)
-      }
+      let reports = try fetch { await $0.fetchStatuses() }
+      leader = reports.first(where: \.isLeader)
+      if let leader, let fields = leader.fields { return (leader.replier, fields) }
       let errors = reports.compactMap { node in node.error.map { "\(node.address): \($0)" } }
       // Waiting cannot help if no node has answered and the credentials are wrong.
       if errors.count == reports.count, reports.contains(where: { $0.error?.isDenied == true }) {
