@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import Node, Workload, client_addresses, free_port
-from harness.process import Exit, kill_children, raftlog
+from harness.process import Exit, kill_children, raftlog, spawn
 
 
 def measure_election(cluster, name):
@@ -75,6 +75,20 @@ def test_learner_is_replaced_with_a_learner(cluster):
     raftlog("members", "replace", old.id, new.member, *at)
     members = {id: suffrage for id, _, suffrage in voter.call("RAFT", "MEMBERS")}
     assert members == {voter.id: "voter", new.id: "learner"}
+
+
+def test_distant_learner_is_accepted_under_writes(network):
+    voter, old, new = network.create().nodes
+    voter.start(peers=[voter])
+    network.wait_until(lambda: voter.try_call("SET", "key", 1), "a leader")
+    at = "--at", voter.client_address
+    for node in old, new:
+        node.start("--join", voter.peer_address, peers=[node])
+    raftlog("members", "add", "--learner", old.member, *at)
+    network.set_round_trip(0.3)
+    command = spawn("raftlog", "members", "replace", old.id, new.member, *at)
+    network.wait_until(lambda: voter.call("INCR", "key") and command.poll() is not None, "the end")
+    assert command.returncode == Exit.OK
 
 
 def test_dead_voter_is_removed_right_after_another_has_died(cluster):

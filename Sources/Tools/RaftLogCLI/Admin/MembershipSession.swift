@@ -60,21 +60,11 @@ final class MembershipSession {
     let members = try members()
     guard Set([id, successor ?? id]).isSubset(of: members.map(\.id)) else { return }
     let voters = members.filter { $0.fields["suffrage"] == "voter" || $0.id == successor }
-    let (listed, progress) = (try fetch { await $0.fetchStatuses() }, ProgressLine("scrubbing"))
-    for (voter, fields) in voters where voter != id && fields["responsive"] != "no" {
-      let advertised = fields["client"].flatMap { PeerAddress("\(voter)=\($0)") }
-      let report =
-        try listed.first { $0["id"] == "\(voter)" }
-        ?? advertised.map { node in try fetch { [await $0.fetchStatus(of: node)] }[0] }
-      guard let report, report.error == nil else {
-        if try waitUntilUnresponsive(voter) { continue }
-        throw CommandFailure(
-          .ioError,
-          "cannot reach node \(voter) to scrub it; list its address in --at or, if it has failed, "
-            + "retry once `raftlog members` shows that")
-      }
+    let progress = ProgressLine("scrubbing")
+    for (voter, _) in voters where voter != id {
+      guard let node = try clientAddress(of: voter) else { continue }
       progress.show("node \(voter)")
-      guard let reason = try Scrub.send("SCRUB", to: report.replier, with: client).errorMessage
+      guard let reason = try Scrub.send("SCRUB", to: node, with: client).errorMessage
       else { continue }
       guard reason.hasPrefix("MISCONF") else { throw CommandFailure(.ioError, reason) }
       throw CommandFailure(
@@ -84,14 +74,24 @@ final class MembershipSession {
     }
   }
 
-  /// Returns whether the leader soon reports a member as failed, which takes it a while to notice.
-  private func waitUntilUnresponsive(_ id: NodeID) throws -> Bool {
+  /// Returns where a member answers, or `nil` if the leader reports that it has failed. Neither
+  /// holds for a while after the member has started or stopped.
+  private func clientAddress(of id: NodeID) throws -> PeerAddress? {
     let deadline = ContinuousClock.now + .seconds(5)
-    while try members().first(where: { $0.id == id })?.fields["responsive"] != "no" {
-      guard ContinuousClock.now < deadline else { return false }
+    repeat {
+      let fields = try members().first { $0.id == id }?.fields
+      guard let fields, fields["responsive"] != "no" else { return nil }
+      let advertised = fields["client"].flatMap { PeerAddress("\(id)=\($0)") }
+      let report =
+        try fetch { await $0.fetchStatuses() }.first { $0["id"] == "\(id)" }
+        ?? advertised.map { node in try fetch { [await $0.fetchStatus(of: node)] }[0] }
+      if let report, report.error == nil { return report.replier }
       Pause.milliseconds(100)
-    }
-    return true
+    } while ContinuousClock.now < deadline
+    throw CommandFailure(
+      .ioError,
+      "cannot reach node \(id) to scrub it; list its address in --at or, if it has failed, retry "
+        + "once `raftlog members` shows that")
   }
 
   /// What a command waits for.
@@ -145,7 +145,9 @@ final class MembershipSession {
         // Further entries bring a node that keeps up no closer to its promotion.
         hasCaughtUp = true
       }
-      previousLast = leader["last"].flatMap { LogIndex($0) } ?? .max
+      let last = leader["last"].flatMap { LogIndex($0) } ?? .max
+      // A distant learner never reaches a target that moves with each write.
+      previousLast = goal == .caughtUp ? min(previousLast, last) : last
       if current != position && restartCount < Self.restartsMax && !hasCaughtUp || mayBeRestoring {
         (position, lastProgress) = (current, .now)
       }
