@@ -75,8 +75,8 @@ package final class BackupJob {
   /// The pauses that a running member gets to commit its entries and to record that.
   private static let pausesMax = 250
 
-  /// An entry that the cluster has confirmed to be committed, its epoch, and that cluster.
-  package var committed: LogIndex?, epoch: UInt64?, group: UID?
+  /// An entry that the cluster has confirmed to be committed, the cluster's epochs, and its ID.
+  package var committed: LogIndex?, epochs = EpochHistory(), group: UID?
   /// The sides of a fork to give up first.
   package var abandoned: [ArchiveHistory] = []
   package var sleep: (Duration) -> Void = BlockingThread.sleep
@@ -124,7 +124,7 @@ package final class BackupJob {
       writer = try ArchiveWriter(archive, group: source.group, isCluster: source.isCluster)
     }
     let (last, time) = (source.last.index, source.time)
-    if let committed, committed <= last, let epoch, source.epochs.epoch(at: last)?.id != epoch {
+    if let epoch = epochs.epoch(at: last), source.epochs.epoch(at: last) != epoch {
       throw ArchiveError(
         .foreign,
         "entry \(last) of \(directory.path) is not from the cluster's leader; unless that has just "

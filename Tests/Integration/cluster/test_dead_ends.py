@@ -443,6 +443,25 @@ def test_follower_without_room_for_its_retained_records_is_not_ready(network):
     assert follower.call("XRANGE", "s", last, "+") == [[last, ["v", "last"]]]
 
 
+def test_backup_requires_what_the_snapshot_of_a_receiving_node_covers(network):
+    network.create(3, volume_bytes=96 * MIB)
+    leader = network.start().leader()
+    follower = next(node for node in network if node is not leader)
+    follower.stop()
+    stale = follower.log.copy("stale")
+    (follower.volume / "ballast").write_bytes(bytes(72 * MIB))
+    delete_nothing(leader, 100 * MIB)
+    call_each(leader, [("XADD", "s", "*", "v", os.urandom(100_000)) for _ in range(600)])
+    leader.call("RAFT", "SNAPSHOT")
+    follower.start()
+    network.wait_until(lambda: follower.try_call("XLEN", "s") == 600, "the snapshot is installed")
+    backup = "backup", "--data", stale, "--to", "archive", "--at", follower.client_address
+    error = raftlog(*backup, status=Exit.FILE_MISSING).stderr
+    status = follower.status()
+    assert status["commit"] < status["snapshot"]
+    assert f"-{status['snapshot']}; wait until" in error
+
+
 def test_full_follower_catches_up_after_a_deletion_that_no_snapshot_covers(network):
     network.create(3, volume_bytes=64 * MIB)
     leader = network.start().leader()

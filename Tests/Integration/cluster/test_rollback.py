@@ -153,6 +153,10 @@ def test_tools_refuse_an_old_copy_that_leads_beside_its_cluster(cluster):
     founder.log = backup
     founder.start(peers=[founder])
     cluster.wait_until(lambda: founder.try_call("DBSIZE") == 0, "the old copy leads")
+    founder.call("SET", "key", "of the copy")
+    # The copy's entries must not reach the archive, although it looks like a member that lags.
+    options = "--data", founder.log, "--to", "archive", "--at", others[0].client_address
+    assert "is a copy" in raftlog("backup", *options, status=Exit.INCOMPATIBLE).stderr
     # One of them leads, and the other follows.
     for other in others:
         require_refusal_by_tools(founder, other)

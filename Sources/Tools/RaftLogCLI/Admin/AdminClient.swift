@@ -126,8 +126,8 @@ struct AdminClient: Sendable {
     if Set(reports.compactMap { $0.epochs.epochs.last?.id }).count > 1 {
       for i in reports.indices where reports[i]["ready"] == "yes" && reports[i].conflict == nil {
         let later = await fetchStatus(of: reports[i].node, isConfirmed: true)
-        guard let commit = later.index("commit") else { continue }
-        reports[i].conflict = reports.first { $0.index("commit") ?? 0 > commit }?.address
+        guard let committed = later.committed else { continue }
+        reports[i].conflict = reports.first { $0.committed ?? 0 > committed }?.address
       }
     }
     return reports
@@ -264,7 +264,11 @@ struct NodeStatusReport: Sendable {
 
   subscript(name: String) -> String? { fields?[name] }
 
-  func index(_ name: String) -> LogIndex? { self[name].flatMap { LogIndex($0) } }
+  private func index(_ name: String) -> LogIndex? { self[name].flatMap { LogIndex($0) } }
+
+  /// The last entry that the node's reads can reflect. The log of a node that is still receiving
+  /// the entries that its snapshot retains ends before that snapshot.
+  var committed: LogIndex? { index("commit").map { max($0, index("snapshot") ?? 0) } }
 
   var epochs: EpochHistory {
     (self["epochs"] ?? "").split(separator: ",").reduce(into: EpochHistory()) { history, text in

@@ -90,7 +90,7 @@ struct BackupCommand: RaftlogCommand {
     // After an election, the directory has an epoch that the cluster has yet to confirm.
     for _ in 0..<3 {
       guard case .failure(let error as ArchiveError) = result, error.code == .foreign,
-        let next = try? makeJob(), next.epoch != job.epoch
+        let next = try? makeJob(), next.epochs != job.epochs
       else { break }
       (job, result) = (next, Result(catching: next.run))
     }
@@ -119,10 +119,10 @@ struct BackupCommand: RaftlogCommand {
     var problems: [String] = []
     for node in client.nodes {
       let report = blocking { await client.fetchStatus(of: node, isConfirmed: true) }
-      if let commit = report.index("commit"), let group = report["cluster"].flatMap({ UID($0) }),
-        let epoch = report.epochs.epochs.last?.id
+      if let committed = report.committed, let group = report["cluster"].flatMap({ UID($0) }),
+        !report.epochs.epochs.isEmpty
       {
-        return (job.committed, job.epoch, job.group) = (commit, epoch, group)
+        return (job.committed, job.epochs, job.group) = (committed, report.epochs, group)
       }
       problems.append(
         "\(node.address): \(report.error?.description ?? AdminClient.unexpectedReply)")
