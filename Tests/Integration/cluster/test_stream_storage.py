@@ -6,6 +6,7 @@ import re
 import resource
 import select
 import signal
+import threading
 import time
 
 import pytest
@@ -433,6 +434,27 @@ def test_change_with_a_learner_first_repairs_the_remaining_member(cluster, comma
     successor = [learner.member] if command == "replace" else []
     raftlog("members", command, old.id, *successor, "--at", client_addresses([old, node]))
     old.stop()
+    raftlog("scrub", "--at", node.client_address)
+    check(node, "s", range(1, 11))
+
+
+@pytest.mark.parametrize("successor", ["paused", "former"])
+def test_successor_of_a_sole_voter_is_always_repaired(cluster, successor):
+    voter, node = cluster.start("--scrub-every", "off", size=1)[1], Node(cluster, 2)
+    at = "--at", client_addresses([voter])
+    node.start("--join", voter.peer_address, peers=[node])
+    raftlog("members", "add", "--learner", node.member, *at)
+    append(voter, "s", 10, batch=1)
+    cluster.wait_until(lambda: node.try_call("XLEN", "s") == 10, "the learner has caught up")
+    corrupt(node, "s", 5)
+    if successor == "former":
+        raftlog("members", "remove", node.id, *at)
+    else:
+        node.process.send_signal(signal.SIGSTOP)
+        cluster.wait_until(lambda: "responsive=no" in voter.status()["member2"], "a timeout")
+        threading.Timer(1, node.process.send_signal, [signal.SIGCONT]).start()
+    raftlog("members", "replace", voter.id, node.member, *at)
+    voter.stop()
     raftlog("scrub", "--at", node.client_address)
     check(node, "s", range(1, 11))
 

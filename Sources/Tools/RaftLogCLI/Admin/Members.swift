@@ -83,13 +83,18 @@ struct Members: ParsableCommand {
 
     func execute() throws -> ExitStatus {
       let session = try MembershipSession(connection)
-      let suffrage = try session.members().first { $0.id == old }?.fields["suffrage"]
-      if suffrage == "learner", node.id != old {
+      let members = try session.members()
+      let voters = members.filter { $0.fields["suffrage"] == "voter" }.map(\.id)
+      let isLearner = members.contains { $0.id == old && $0.fields["suffrage"] == "learner" }
+      // A sole voter's successor will have the only copy, so it must be a member to be scrubbed.
+      if node.id != old, isLearner || voters == [old] {
         try session.submit(["RAFT", "ADD", "\(node.id)", node.address, "LEARNER"])
         try session.wait(for: node.id, until: .caughtUp)
-        try session.scrubVoters(beforeRemoving: old)
-        try session.submit(["RAFT", "REMOVE", "\(old)"])
-        return .clean
+        if isLearner {
+          try session.scrubVoters(beforeRemoving: old)
+          try session.submit(["RAFT", "REMOVE", "\(old)"])
+          return .clean
+        }
       }
       try session.scrubVoters(beforeRemoving: old, for: node.id)
       try session.submit(["RAFT", "REPLACE", "\(old)", "\(node.id)", node.address])

@@ -62,7 +62,9 @@ final class MembershipSession {
     let voters = members.filter { $0.fields["suffrage"] == "voter" || $0.id == successor }
     let progress = ProgressLine("scrubbing")
     for (voter, _) in voters where voter != id {
-      guard let node = try clientAddress(of: voter) else { continue }
+      guard let node = try clientAddress(of: voter, isRequired: voter == successor) else {
+        continue
+      }
       progress.show("node \(voter)")
       guard let reason = try Scrub.send("SCRUB", to: node, with: client).errorMessage
       else { continue }
@@ -74,13 +76,13 @@ final class MembershipSession {
     }
   }
 
-  /// Returns where a member answers, or `nil` if the leader reports that it has failed. Neither
-  /// holds for a while after the member has started or stopped.
-  private func clientAddress(of id: NodeID) throws -> PeerAddress? {
+  /// Returns where a member answers, or `nil` if it has failed and is not required. For a while
+  /// after a member has started or stopped, the leader's report is out of date.
+  private func clientAddress(of id: NodeID, isRequired: Bool) throws -> PeerAddress? {
     let deadline = ContinuousClock.now + .seconds(5)
     repeat {
       let fields = try members().first { $0.id == id }?.fields
-      guard let fields, fields["responsive"] != "no" else { return nil }
+      guard let fields, isRequired || fields["responsive"] != "no" else { return nil }
       let advertised = fields["client"].flatMap { PeerAddress("\(id)=\($0)") }
       let report =
         try fetch { await $0.fetchStatuses() }.first { $0["id"] == "\(id)" }
@@ -90,8 +92,8 @@ final class MembershipSession {
     } while ContinuousClock.now < deadline
     throw CommandFailure(
       .ioError,
-      "cannot reach node \(id) to scrub it; list its address in --at or, if it has failed, retry "
-        + "once `raftlog members` shows that")
+      "cannot reach node \(id) to scrub it; list its address in --at, retry if it has just started "
+        + "or failed, or skip the check with RAFT REMOVE or RAFT REPLACE")
   }
 
   /// What a command waits for.
