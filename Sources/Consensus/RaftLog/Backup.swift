@@ -166,7 +166,7 @@ package final class BackupJob {
     var problems =
       source.problems
       + [damage ?? foreignBase(of: source), missingWrites(of: source)].compactMap(\.self)
-    if writer.isSuperseded, source.isAlone || committed != nil {
+    if writer.isSuperseded, covers(source.last), source.isAlone || committed != nil {
       problems.append(
         "a restore would give the later entries of \(writer.catalog), so the log was copied or "
           + "rolled back; if this is the right one, write to it and back it up again")
