@@ -172,11 +172,12 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   /// Each node then frees the disk space in the background, one segment at a time.
   ///
   /// - Parameters:
-  ///   - index: The first index to keep. An index past the end removes all current entries, and an
-  ///     index that is already trimmed has no effect.
+  ///   - index: The first index to keep. An index that is already trimmed has no effect.
   ///   - fence: If set, the trim is rejected unless this is the current term.
-  /// - Throws: The errors of `append`.
+  /// - Throws: The errors of `append`, and `outOfRange` if entry `index - 1` does not exist yet.
   public func trim(before index: LogIndex, fence: Term? = nil) async throws(ReplicatedLogError) {
+    // An index that was stored before a restore must not remove entries that nobody has read.
+    _ = try await retentionState(nil, .local, through: max(index, 1) - 1)
     try await perform("trim", .trim(before: index, policyIndex: 0), fence: fence, maySkip: true)
   }
 

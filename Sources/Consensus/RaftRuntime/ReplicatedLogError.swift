@@ -39,7 +39,7 @@ public struct ReplicatedLogError: Error, Hashable, Sendable, CustomStringConvert
     public static let inactiveVersion = Code(description: "inactiveVersion")
     /// The requested entries are no longer retained; see `firstIndex`.
     public static let trimmed = Code(description: "trimmed")
-    /// A read position is beyond the cluster's commit index, so it did not come from this log.
+    /// A position is beyond the cluster's commit index, so it did not come from this log.
     public static let outOfRange = Code(description: "outOfRange")
     /// A read waited in vain for the entry at `index`; see `ReadConsistency.applied(through:)`.
     public static let indexNotReached = Code(description: "indexNotReached")

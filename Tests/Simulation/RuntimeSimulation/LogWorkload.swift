@@ -37,7 +37,7 @@ final class LogWorkload: Workload, @unchecked Sendable {
       case 0..<9: try await append(1 + random.next(below: 3), to: log, oracle)
       case 9..<14: try await append(1, after: log.bounds.lastIndex, to: log, oracle)
       case 14:
-        // Trim at an entry that exists, because the log clamps a later index.
+        // Trim at an entry that exists, because the log rejects a later index.
         let index = LogIndex(random.next(below: Int(lastCommitted) + 1))
         requestedTrim = max(requestedTrim, index)
         try await log.trim(before: index)

@@ -106,7 +106,12 @@ import Testing
   @Test func lastIndexSurvivesTrimsAndSnapshots() async throws {
     try await cluster.run {
       let last = try await append(1...30)[29]
-      try await cluster[1].trim(before: .max)
+      let error = await #expect(throws: ReplicatedLogError.self) {
+        try await cluster[1].trim(before: last + 100)
+      }
+      #expect(error?.code == .outOfRange)
+      #expect(try await cluster[1].entries().values().count == 30)
+      try await cluster[1].trim(before: last + 1)
       try await compact()
       for id in cluster.nodes { try cluster.restart(id) }
       let bounds = try await cluster[2].bounds
