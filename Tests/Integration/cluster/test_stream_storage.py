@@ -441,7 +441,7 @@ def test_change_with_a_learner_first_repairs_the_remaining_member(cluster, comma
 @pytest.mark.parametrize("successor", ["paused", "former"])
 def test_successor_of_a_sole_voter_is_always_repaired(cluster, successor):
     voter, node = cluster.start("--scrub-every", "off", size=1)[1], Node(cluster, 2)
-    at = "--at", client_addresses([voter])
+    at = "--at", client_addresses([voter, node])
     node.start("--join", voter.peer_address, peers=[node])
     raftlog("members", "add", "--learner", node.member, *at)
     append(voter, "s", 10, batch=1)
