@@ -183,7 +183,6 @@ def own_data_fills_all(soak):
 
 
 def full_memory(soak):
-    """The values compress well, so the disks do not fill first."""
     soak.wait_until_served("DEL", "bulk")
     write_until(soak, "OOM", lambda _: ("APPEND", "bulk", bytes(VALUE_BYTES)))
     yield READ
@@ -267,7 +266,8 @@ def schedule(rng, is_over):
 
 def start_cluster(network, *arguments):
     network.create(volume_bytes=VOLUME_BYTES, memory_bytes=MEMORY_BYTES).use_tls()
-    return network.start(*arguments)
+    # The disks must hold two snapshots of a full keyspace, or they would fill first.
+    return network.start("--maxmemory", VOLUME_BYTES // 5, *arguments)
 
 
 @pytest.mark.benchmark
