@@ -549,6 +549,9 @@ def test_follower_deletes_released_records_to_make_room_for_a_snapshot(network, 
     count = fill(leader, lambda: [("SET", os.urandom(8), os.urandom(200_000))])
     for node in leader, other:
         node.call("RAFT", "SNAPSHOT")
+    # A leader whose disk fills first hands over.
+    if network.leader() is other:
+        leader, other = other, leader
     # A new leader does not know which of the follower's entries are committed.
     leader.call("RAFT", "TRANSFER", other.id)
     leader.kill()
