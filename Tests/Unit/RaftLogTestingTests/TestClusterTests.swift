@@ -5,6 +5,7 @@ import Raft
 import RaftLog
 import RaftLogTesting
 import RaftNode
+import SimulatedIO
 import Synchronization
 import Testing
 
@@ -110,6 +111,25 @@ import Testing
       if try await suffrages(cluster)[new] == .voter { return }
       cluster.advance(by: .milliseconds(10))
     }
+  }
+
+  @Test(arguments: 1...4 as ClosedRange<UInt64>)
+  func voterWithoutACommitHintExposesAnOldCopyOfASoleVoter(_ seed: UInt64) async throws {
+    let cluster = try makeCluster(2, seed: seed)
+    let sole = try cluster.leader()
+    let (leader, other) = (cluster[sole], 3 - sole)
+    try await cluster.run { _ = try await leader.remove(other) }
+    cluster.advance(by: .seconds(1))
+    let copy = cluster[diskOf: sole].afterProcessCrash()
+    try await add(other, to: cluster)
+    #expect(try cluster.perform(1) == 1)
+    for node in cluster.nodes { cluster.kill(node) }
+    cluster[diskOf: sole] = copy
+    try cluster[diskOf: other].remove(WatermarkRecord.fileName)
+    for node in cluster.nodes { try cluster.restart(node) }
+    cluster.advance(by: .seconds(5))
+    #expect("\(cluster[sole].outcome as Any)".contains("old copy of a sole voter"))
+    #expect(cluster.isUp(other))
   }
 
   @Test(arguments: 1...10 as ClosedRange<UInt64>)

@@ -205,8 +205,10 @@ extension RaftCore {
   /// Whether this node is a quorum by itself in every configuration that may be in effect.
   package var isSoleVoter: Bool { server.isSoleVoter }
 
+  /// The index of the last configuration that is known to be committed. The commit index lags after
+  /// a restart, but a leader appends a configuration only after the previous one has committed.
   package var committedConfigurationIndex: LogIndex {
-    server.log.configurations.active(commitIndex).index
+    server.log.configurations.active(max(commitIndex, max(configurationIndex, 1) - 1)).index
   }
 
   /// The members of the previous configuration, until the active one is committed.
