@@ -113,19 +113,40 @@ import Testing
     }
   }
 
-  @Test(arguments: 1...4 as ClosedRange<UInt64>)
-  func voterWithoutACommitHintExposesAnOldCopyOfASoleVoter(_ seed: UInt64) async throws {
-    let cluster = try makeCluster(2, seed: seed)
+  enum Witness: CaseIterable { case withoutACommitHint, withTheIDOfAFormerLearner }
+
+  @Test(arguments: Witness.allCases, 1...4 as ClosedRange<UInt64>)
+  func laterVoterExposesAnOldCopyOfASoleVoter(_ witness: Witness, seed: UInt64) async throws {
+    var join: [NodeID: [String]] = [:]
+    let cluster = try TestCluster(nodes: 2, seed: seed) {
+      var configuration = $0
+      configuration.join = join[$0.id] ?? []
+      return Sum.node(configuration)
+    }
     let sole = try cluster.leader()
     let (leader, other) = (cluster[sole], 3 - sole)
     try await cluster.run { _ = try await leader.remove(other) }
+    if witness == .withTheIDOfAFormerLearner {
+      let address = cluster.address(of: other)
+      try await cluster.run { _ = try await leader.addLearner(other, at: address) }
+    }
     cluster.advance(by: .seconds(1))
     let copy = cluster[diskOf: sole].afterProcessCrash()
+    if witness == .withTheIDOfAFormerLearner {
+      try await cluster.run { _ = try await leader.remove(other) }
+      cluster.kill(other)
+      cluster[diskOf: other] = SimulatedDisk()
+      join[other] = [cluster.address(of: sole)]
+      try cluster.restart(other)
+      cluster.advance(by: .seconds(1))
+    }
     try await add(other, to: cluster)
     #expect(try cluster.perform(1) == 1)
     for node in cluster.nodes { cluster.kill(node) }
     cluster[diskOf: sole] = copy
-    try cluster[diskOf: other].remove(WatermarkRecord.fileName)
+    if witness == .withoutACommitHint {
+      try cluster[diskOf: other].remove(WatermarkRecord.fileName)
+    }
     for node in cluster.nodes { try cluster.restart(node) }
     cluster.advance(by: .seconds(5))
     #expect("\(cluster[sole].outcome as Any)".contains("old copy of a sole voter"))

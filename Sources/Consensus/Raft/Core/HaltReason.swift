@@ -28,8 +28,9 @@ public enum HaltReason: Hashable, Sendable {
 extension HaltReason {
   /// It may have written other entries in the terms that it has lost, which no leader can detect.
   package static let outdatedSoleVoter = inconsistentState(
-    "it is an old copy of a sole voter, or has lost a change of members (if the other members cannot "
-      + "elect a leader, run `raftlog recover-quorum` on the most advanced one)")
+    "it is an old copy of a sole voter, or has lost a change of members (keep the directory, because "
+      + "a peer that runs on an old copy can also cause this; if no member with the current data "
+      + "leads, run `raftlog recover-quorum` on the most advanced one that is not a copy)")
 
   /// Whether the node can be restarted without risk to committed data.
   ///

@@ -281,6 +281,14 @@ extension PeerManager: PeerDelegate {
   func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError) {
     if address.isProbe { return try validateProbeReply(hello) }
     try admit(hello)
+    // No configuration commits without a sole voter. Its old copy does not know the later members,
+    // and may expect a former incarnation of this one.
+    if let member, member.node.isSoleVoter,
+      hello.committedConfiguration > member.node.configurationIndex || hello.isRecipientRolledBack,
+      addresses.isConfigured(address) || host is any SharedHost
+    {
+      context?.step(.peerObservedRollback(address.id))
+    }
     try addresses.validateIncarnation(of: hello.identity)
     try addresses.preferConfigured(to: address, boot: hello.boots.last)
     // A member's clock counts wherever its vote does, also at an address that it has advertised.
@@ -306,13 +314,6 @@ extension PeerManager: PeerDelegate {
           context?.step(.peerObservedTerm(hello.observedTerm))
         }
       }
-    }
-    // No configuration commits without a sole voter. Its old copy does not know the later members.
-    if let member, member.node.isSoleVoter,
-      hello.committedConfiguration > member.node.configurationIndex || hello.isRecipientRolledBack,
-      addresses.isConfigured(address) || host is any SharedHost
-    {
-      context?.step(.peerObservedRollback(address.id))
     }
     if hello.isRecipientRolledBack { throw .rolledBack }
   }
