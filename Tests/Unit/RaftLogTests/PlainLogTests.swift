@@ -1,3 +1,4 @@
+import LogFormat
 import LogIO
 import LogStorage
 import RaftLogTesting
@@ -100,6 +101,36 @@ import Testing
       #expect(errors.count == 5)
       #expect(errors.allSatisfy { $0.code == .unexpectedIndex && $0.lastIndex == last })
       #expect(try await cluster[1].entries().values().count == 1)
+    }
+  }
+
+  /// A copy of a running node can combine an old snapshot with a manifest from after a later trim.
+  @Test func scrubReportsRetainedEntriesThatWereCompacted() async throws {
+    let cluster = try TestCluster(nodes: 1) {
+      ReplicatedLog(codec: .json(Int.self), configuration: $0)
+    }
+    try await cluster.run {
+      for value in 1...32 { try await cluster[1].append(value) }
+      try await cluster[1].takeSnapshot()
+      let copy = cluster[diskOf: 1].afterProcessCrash()
+      func trim() async throws {
+        try await cluster[1].trim(before: 32)
+        try await cluster[1].takeSnapshot()
+        try await cluster.sleep(for: .seconds(5))
+        #expect(try await cluster[1].scrub().corruptFiles == [])
+      }
+      try await trim()
+      cluster.kill(1)
+      for name in ManifestHeader.names {
+        let file = try cluster[diskOf: 1].open(name, .read)
+        try copy.open(name, .update).write(file.read(file.size(), at: 0), at: 0)
+      }
+      cluster[diskOf: 1] = copy
+      try cluster.restart(1)
+      try await cluster[1].append(33)
+      let faults = try await cluster[1].scrub().corruptFiles
+      #expect(faults.count == 1 && faults[0].contains("retains entries"))
+      try await trim()
     }
   }
 

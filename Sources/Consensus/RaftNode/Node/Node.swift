@@ -544,8 +544,13 @@ extension Node {
   package var committedConfigurationIndex: LogIndex { core.committedConfigurationIndex }
   /// Whether the log may lack entries that the state retains, until the node has caught up.
   package var lacksRetainedEntries: Bool {
-    receiver.isInstalling
-      ? diskFull != nil : firstIndex - 1 > max(releasedIndex, snapshots.newest?.boundary.index ?? 0)
+    receiver.isInstalling ? diskFull != nil : compactedRetainedRange != nil
+  }
+  /// The compacted entries that the state still needs. Applying later entries may release them, so
+  /// they are lost only if the node has caught up.
+  package var compactedRetainedRange: ClosedRange<LogIndex>? {
+    let first = max(releasedIndex, snapshots.newest?.boundary.index ?? 0) + 1
+    return first < firstIndex && !receiver.isInstalling ? first...firstIndex - 1 : nil
   }
   /// The last durable index, excluding entries that a pending truncation or snapshot installation
   /// will remove.

@@ -371,10 +371,11 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     if member.scrubs.isRunning, !member.node.isScrubRequested {
       member.scrubs.finish(
         segmentCount: member.node.storage.segments.count, unrepaired: member.damage.unrepaired,
-        unchecked: member.node.uncheckedFile)
+        missing: member.node.compactedRetainedRange, unchecked: member.node.uncheckedFile)
     }
     if let index = leaderReadyIndex, member.node.applied >= index {
       leaderReadyIndex = nil
+      if let range = member.node.compactedRetainedRange { reporter.lostRetainedEntries(range) }
       publish(Leadership(term: member.node.term, leader: options.id, isLeader: true))
     }
     subscriptions.resumeSubscribers(of: member, context: self)

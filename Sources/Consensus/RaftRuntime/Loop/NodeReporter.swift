@@ -194,6 +194,14 @@ final class NodeReporter: @unchecked Sendable {
       metadata: ["missing": "\(missing.joined(separator: " and "))", "action": "\(action)"])
   }
 
+  func lostRetainedEntries(_ range: ClosedRange<LogIndex>) {
+    logger.error(
+      "retained entries are missing",
+      metadata: [
+        "missing": "\(RangeFormat.entries(range))", "action": "\(ScrubRequests.remedyForMissing)",
+      ])
+  }
+
   // MARK: Consensus
 
   func roleChanged(to role: RoleKind, term: Term, leader: NodeID?) {

@@ -1,3 +1,5 @@
+import LogFormat
+import LogRecovery
 import RaftNode
 
 /// The result of verifying a node's log with `ReplicatedLog.scrub()`.
@@ -16,6 +18,9 @@ public struct ScrubReport: Hashable, Sendable {
 ///
 /// A scrub in progress may have missed new damage, so requests that arrive meanwhile share the next.
 struct ScrubRequests {
+  static let remedyForMissing =
+    "replace this member; if no member has the entries, trim them or delete their records"
+
   private var waiters: [(repairCount: Int, reply: Reply<ScrubReport>)] = []
   /// The number of waiters, from the first, that the scrub in progress answers.
   private var runningCount = 0
@@ -36,12 +41,20 @@ struct ScrubRequests {
   }
 
   /// Answers the scrub's requests. Call this when all checks and repair attempts have finished.
-  mutating func finish(segmentCount: Int, unrepaired: [DamagedFile], unchecked: String?) {
+  mutating func finish(
+    segmentCount: Int, unrepaired: [DamagedFile], missing: ClosedRange<LogIndex>?,
+    unchecked: String?
+  ) {
     let finished = waiters.prefix(runningCount)
     waiters.removeFirst(exchange(&runningCount, with: 0))
-    let descriptions = unrepaired.map { "\($0.name): \($0.fault)" }.sorted()
+    var descriptions = unrepaired.map { "\($0.name): \($0.fault)" }.sorted()
+    if let missing {
+      descriptions.append(
+        "snapshot-*: the state retains \(RangeFormat.entries(missing)), which the log lacks "
+          + "(unless the node is catching up, \(Self.remedyForMissing))")
+    }
     for (repairCount, reply) in finished {
-      if let unchecked, unrepaired.isEmpty {
+      if let unchecked, descriptions.isEmpty {
         reply.fail(
           ReplicatedLogError(
             .overloaded,
