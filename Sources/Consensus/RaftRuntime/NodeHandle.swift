@@ -60,7 +60,9 @@ package final class NodeHandle: Sendable {
   package func cleaningGoal(slackBytes: Int) -> (bytes: Int, isNeeded: Bool)? {
     guard let member = loop.stage.member else { return nil }
     // A snapshot that retains a lost entry can be neither backed up nor sent to a new member.
-    if member.node.needsCleaning || member.node.lostEntry?.isRetained == true {
+    if member.node.needsCleaning || member.node.lostEntry?.isRetained == true
+      || member.node.compactedRetainedRange != nil
+    {
       return (4 * member.node.budget.report.stepBytes, true)
     }
     return member.node.budget.recordBytesWorthMoving(slackBytes: slackBytes).map { ($0, false) }

@@ -13,8 +13,8 @@ import pytest
 import redis
 
 from harness.cluster import Node, client_addresses, load_balancer
-from harness.faults import flip_bits
-from harness.process import TIMEOUT, raftlog
+from harness.faults import flip_bits, zero_pages
+from harness.process import TIMEOUT, Exit, raftlog
 from harness.resp import Connection, encode
 
 MIB = 1 << 20
@@ -457,6 +457,29 @@ def test_successor_of_a_sole_voter_is_always_repaired(cluster, successor):
     voter.stop()
     raftlog("scrub", "--at", node.client_address)
     check(node, "s", range(1, 11))
+
+
+def test_deleting_compacted_records_repairs_the_node_and_keeps_their_neighbors(cluster):
+    node = cluster.start(size=1)[1]
+    append(node, "s", 3)
+    node.call("RAFT", "SNAPSHOT")
+    append(node, "other", 1)
+    node.call("DEL", "s", "other", "marker of the deletion")
+    index = node.call("RAFT", "SNAPSHOT")
+    cluster.wait_until(lambda: node.status()["first"] > 2, "the compaction")
+    node.kill()
+    # Only the compaction remains of the deletion.
+    zero_pages(*node.log.find(b"marker of the deletion"))
+    flip_bits(node.log.path / f"snapshot-{index}-1", 200)
+    (node.log.path / "watermark").unlink()
+    node.start()
+    cluster.wait_until(lambda: "retained entries are missing" in node.stderr, "the report")
+    result = raftlog("scrub", "--at", node.client_address, status=Exit.CORRUPT)
+    assert "the log lacks" in result.stdout
+    node.call("DEL", "s")
+    cluster.wait_until(lambda: node.status()["intact"] == "yes", "the relocation")
+    raftlog("scrub", "--at", node.client_address)
+    check(node, "other", [1])
 
 
 def test_slow_reader_receives_records_that_are_trimmed_during_its_reply(cluster):
