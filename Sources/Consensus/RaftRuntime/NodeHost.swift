@@ -106,8 +106,8 @@ extension NodeHost {
 package protocol PeerDelegate: AnyObject, Sendable {
   /// The handshake that this node sends on each outbound connection.
   var hello: Hello { get }
-  /// Returns this node's reply to the handshake on an inbound connection. If the reply has
-  /// `isRecipientRolledBack` set, send it even if the handshake was rejected.
+  /// Returns this node's reply to the handshake on an inbound connection. Send a reply with
+  /// `isRejection` even if the handshake was rejected. Its recipient validates it, but stays closed.
   func handshakeReply(to hello: Hello) -> Hello
   /// Validates the handshake on an inbound connection.
   func validateHandshake(inbound hello: Hello) throws(HandshakeError)

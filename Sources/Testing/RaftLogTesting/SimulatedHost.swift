@@ -240,8 +240,8 @@ package final class SimulatedHost: NodeHost {
       world.schedule(self, at: world.now + world.messageLatency) { [self] in
         var address = SimulatedWorld.address(of: other.id)
         address.id = peer
-        if isAccepted || reply.isRecipientRolledBack,
-          (try? localDelegate.validateHandshake(reply, at: address)) != nil
+        if isAccepted || reply.isRejection,
+          (try? localDelegate.validateHandshake(reply, at: address)) != nil, !reply.isRejection
         {
           return
         }

@@ -128,6 +128,25 @@ def test_old_copy_of_a_sole_voter_never_rejoins(cluster, lacks_a_boot, has_learn
     assert has_loss_record(founder)
 
 
+def test_old_copy_is_detected_by_a_successor_that_only_heard_of_its_later_boot(cluster):
+    founder, successor = cluster.start(size=1)[1], Node(cluster, 2)
+    backup = copy_running(founder)
+    restore(founder, founder.log)
+    successor.start("--join", founder.peer_address, peers=[successor])
+    at = f"{founder.client_address},{successor.client_address}"
+    raftlog("members", "replace", founder.id, successor.member, "--at", at)
+    # The founder's address is no longer configured, so its handshake could be forged.
+    successor.stop()
+    successor.start("--join", founder.peer_address, peers=[successor])
+    time.sleep(3)
+    founder.kill()
+    founder.log = backup
+    founder.start(peers=[founder, successor])
+    assert founder.wait() != Exit.OK
+    assert "old copy of a sole voter" in founder.stderr
+    assert successor.call("SET", "key", "new") == "OK"
+
+
 def require_refusal_by_tools(copy, other):
     at = f"{copy.client_address},{other.client_address}"
     for command in ["status"], ["members"], ["backup", "--data", copy.log, "--to", "archive"]:

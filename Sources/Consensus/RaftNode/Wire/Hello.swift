@@ -12,7 +12,7 @@ package import LogFormat
 ///          8    2  oldest supported protocol version
 ///         10    2  newest supported protocol version
 ///         12    1  state: 0 no cluster, 1 agreed to bootstrap, 2 bootstrapped, 3 declines to lead
-///         13    1  1 if the recipient was rolled back, otherwise 0
+///         13    1  1 if the recipient was rolled back, 2 if that is unconfirmed, otherwise 0
 ///         14    2  highest version that the sender's state machine supports
 ///         16    8  node ID
 ///         24   16  incarnation
@@ -73,6 +73,10 @@ package struct Hello: Hashable, Sendable {
   /// Whether the recipient's boot history omits a boot that the sender saw earlier. A reply with
   /// this flag rejects the connection.
   package var isRecipientRolledBack = false
+  /// The same for a boot that may have been forged. Only `committedConfiguration` then counts.
+  package var isRecipientSuspect = false
+  /// Whether this reply precedes a rejection.
+  package var isRejection: Bool { isRecipientRolledBack || isRecipientSuspect }
   /// Whether the sender, which must be bootstrapped, is shutting down or stalled.
   package var declinesLeadership = false
   /// The time on the sender's wall clock.
@@ -109,7 +113,7 @@ package struct Hello: Hashable, Sendable {
     writer.u16(versions.lowerBound)
     writer.u16(versions.upperBound)
     writer.u8(identity.group == nil ? 0 : !identity.isBootstrapped ? 1 : declinesLeadership ? 3 : 2)
-    writer.u8(isRecipientRolledBack ? 1 : 0)
+    writer.u8(isRecipientRolledBack ? 1 : isRecipientSuspect ? 2 : 0)
     writer.u16(UInt16(supportedVersion))
     writer.u64(identity.id)
     writer.uid(identity.incarnation)
@@ -150,7 +154,8 @@ package struct Hello: Hashable, Sendable {
     }
     let (oldest, newest) = (try reader.u16(), try reader.u16())
     let state = try reader.u8()
-    isRecipientRolledBack = try reader.u8() != 0
+    let rejection = try reader.u8()
+    (isRecipientRolledBack, isRecipientSuspect) = (rejection == 1, rejection > 1)
     supportedVersion = Int(try reader.u16())
     let id = try reader.u64()
     let incarnation = try reader.uid()

@@ -86,6 +86,12 @@ package struct PeerRegistry: Sendable {
     return peer?.confirmedBoot.map(hello.boots.omits) ?? false
   }
 
+  /// Returns whether a handshake lacks the sender's last boot, and only an unconfirmed one.
+  package func isSuspect(_ hello: Hello) -> Bool {
+    let peer = peers.first { $0.incarnation == hello.identity.incarnation }
+    return peer?.boot.map(hello.boots.omits) == true && !isRolledBack(hello)
+  }
+
   /// Records the term of a message from a peer, if it is the highest so far. The peer must have
   /// persisted this term before sending the message.
   package mutating func recordTerm(

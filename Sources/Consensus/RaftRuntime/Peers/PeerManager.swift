@@ -260,6 +260,7 @@ extension PeerManager: PeerDelegate {
     reply.observedTerm = registry.observedTerm(from: hello.identity.incarnation)
     reply.acknowledgedIndex = registry.acknowledgedIndex(from: hello.identity.incarnation)
     reply.isRecipientRolledBack = registry.isRolledBack(hello)
+    reply.isRecipientSuspect = registry.isSuspect(hello)
     reply.committedConfiguration = member?.node.committedConfigurationIndex ?? 0
     if let member, !isMember(hello.identity),
       member.node.configurationIndex <= member.node.commitIndex
@@ -279,7 +280,7 @@ extension PeerManager: PeerDelegate {
   }
 
   func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError) {
-    if address.isProbe { return try validateProbeReply(hello) }
+    if address.isProbe { return hello.isRecipientSuspect ? () : try validateProbeReply(hello) }
     try admit(hello)
     // No configuration commits without a sole voter. Its old copy does not know the later members,
     // and may expect a former incarnation of this one.
@@ -289,6 +290,7 @@ extension PeerManager: PeerDelegate {
     {
       context?.step(.peerObservedRollback(address.id))
     }
+    if hello.isRecipientSuspect { return }
     try addresses.validateIncarnation(of: hello.identity)
     try addresses.preferConfigured(to: address, boot: hello.boots.last)
     // A member's clock counts wherever its vote does, also at an address that it has advertised.

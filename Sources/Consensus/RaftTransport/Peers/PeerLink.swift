@@ -303,7 +303,7 @@ package final class PeerLink: @unchecked Sendable {
       if case .open(let channel) = state { state = .handshaking(channel) }
       return closeConnection(reason: error.description)
     }
-    guard case .handshaking(let channel) = state else { return }
+    guard case .handshaking(let channel) = state, !hello.isRejection else { return }
     state = .open(channel)
     backoff = Self.backoffMin
     failures = 0

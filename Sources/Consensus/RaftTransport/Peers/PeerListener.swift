@@ -233,7 +233,7 @@ private final class PeerHandler: ChannelInboundHandler {
       try delegate.validateHandshake(inbound: hello)
     } catch {
       let reply = delegate.handshakeReply(to: hello)
-      if reply.isRecipientRolledBack { write(.hello(reply.encoded), context) }
+      if reply.isRejection { write(.hello(reply.encoded), context) }
       return reject(error.description, context)
     }
     handshakeTimer?.cancel()

@@ -249,7 +249,7 @@ final class GroupSessions: @unchecked Sendable {
     }
     let result = Result { try delegate.validateHandshake(inbound: hello) }
     let reply = delegate.handshakeReply(to: hello)
-    if !reply.isRecipientRolledBack { try result.get() }
+    if !reply.isRejection { try result.get() }
     network.send(
       GroupFrame(.reply, group: frame.group, session: frame.session, reply.encoded), to: host)
     try result.get()
@@ -269,6 +269,7 @@ final class GroupSessions: @unchecked Sendable {
       let hello = try Hello(decoding: frame.payload.span)
       try Self.require(hello.identity.id, is: host)
       try delegate.validateHandshake(hello, at: session.addresses[0])
+      if hello.isRejection { return }
     } catch {
       if case .rolledBack? = error as? HandshakeError { replica.nodeWasRolledBack() }
       send(.close, in: session)
