@@ -47,6 +47,8 @@ def test_clusters_reach_every_coverage_point(seeds, scale):
 def test_runtime(seeds, scale):
     # Few seeds close a busy connection in an outage, and 300 consecutive ones can all miss that.
     simulate("runtime", seeds(scale(900, extended=5000)), "--require-coverage")
+    # The first leader is never connected to its whole quorum before the election.
+    simulate("runtime", "--seed=589178192")
 
 
 def test_runtime_on_small_disks(seed, scale):

@@ -404,7 +404,8 @@ extension PeerManager: PeerDelegate {
   }
 
   func connectionLost(_ peer: NodeID) {
-    clocks.forget(peer)
+    // During an election, the peer's vote may still count, and the first entry needs a time.
+    if member?.node.status.leader != nil { clocks.forget(peer) }
     context?.step(.unreachable(peer))
   }
 
