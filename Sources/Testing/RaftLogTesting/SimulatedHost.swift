@@ -254,7 +254,7 @@ package final class SimulatedHost: NodeHost {
   package func send(_ packet: Packet) -> Bool {
     let peer = packet.envelope.to
     guard let link = state.withLock({ $0.links[peer] }), let other = link.host else { return false }
-    guard world.reachableHost(peer, from: id) === other else {
+    guard world.reachableHost(other.id, from: id) === other else {
       dropConnection(peer)
       return false
     }

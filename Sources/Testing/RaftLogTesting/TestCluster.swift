@@ -109,18 +109,20 @@ public final class TestCluster<Node: TestableNode>: TestEnvironment, @unchecked 
     world.shutdown()
   }
 
-  private func start(_ id: NodeID, on disk: SimulatedDisk) throws {
+  /// Starts a node on machine `id`. With `reusedID`, it joins with the ID of another machine's node.
+  package func start(_ id: NodeID, as reusedID: NodeID? = nil, on disk: SimulatedDisk) throws {
     machines.starters[id] = ObjectIdentifier(self)
     let isInitialMember = initialIDs.contains(id)
-    var configuration = NodeConfiguration(
-      id: id, directory: "node\(id)",
-      peers: (isInitialMember ? initialIDs : [id]).map(SimulatedWorld.address))
+    var peers = (isInitialMember ? initialIDs : [id]).map(SimulatedWorld.address)
+    if let reusedID { peers[0].id = reusedID }
+    var configuration = NodeConfiguration(id: reusedID ?? id, directory: "node\(id)", peers: peers)
     if !isInitialMember { configuration.join = nodes.filter { $0 != id }.map(address) }
     configuration.options = .small
     configuration.logger = Logger(label: "raftlog") { _ in SwiftLogNoOpLogHandler() }
     configuration.outputObserver = { [outputs] in outputs.record($1, at: $0, of: id) }
     let node = try makeNode(configuration)
-    guard node.configuration.members == configuration.members, node.configuration.id == id,
+    guard node.configuration.members == configuration.members,
+      node.configuration.id == configuration.id,
       node.outcome == nil, !members.values.contains(where: { $0.node === node })
     else {
       throw error(.invalidArgument, "create a new node from the configuration in each call")

@@ -77,6 +77,22 @@ def test_learner_is_replaced_with_a_learner(cluster):
     assert members == {voter.id: "voter", new.id: "learner"}
 
 
+def test_removed_node_does_not_hide_the_successor_with_its_id(cluster):
+    leader = cluster.start().leader()
+    stale, removed = (node for node in cluster if node is not leader)
+    stale.stop()
+    interim, successor = Node(cluster, 4), Node(cluster, 5)
+    successor.id = removed.id
+    for old, new in (removed, interim), (interim, successor):
+        new.start("--join", leader.peer_address, peers=[new])
+        raftlog("members", "replace", old.id, new.member, "--at", leader.client_address)
+    interim.kill()
+    leader.kill()
+    stale.start()
+    cluster.nodes = [stale, successor]
+    cluster.wait_until(lambda: stale.try_call("SET", "key", 1), "a write")
+
+
 def test_distant_learner_is_accepted_under_writes(network):
     voter, old, new = network.create().nodes
     voter.start(peers=[voter])

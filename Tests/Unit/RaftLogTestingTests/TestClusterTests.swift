@@ -153,6 +153,34 @@ import Testing
     #expect(cluster.isUp(other))
   }
 
+  /// Node 2 misses both replacements. It knows the removed node either as a member or not at all.
+  @Test(arguments: [3, 4] as [NodeID], 1...3 as ClosedRange<UInt64>)
+  func removedNodeDoesNotHideTheSuccessorWithItsID(_ reused: NodeID, seed: UInt64) async throws {
+    let cluster = try makeCluster(seed: seed)
+    #expect(try cluster.perform(1, on: 2) == 1)
+    cluster.kill(2)
+    if try cluster.leader() != 1 {
+      try await cluster.run { try await cluster[3].transferLeadership(to: 1) }
+    }
+    for new in 4...reused + 1 {
+      try cluster.join(new)
+      try await add(new, to: cluster, replacing: new - 1)
+      cluster.advance(by: .seconds(1))
+    }
+    try cluster.start(9, as: reused, on: SimulatedDisk())
+    try await cluster.run {
+      _ = try await cluster[1].add(reused, at: cluster.address(of: 9), replacing: reused + 1)
+    }
+    cluster.advance(by: .seconds(2))
+    cluster.kill(1)
+    cluster.isolate(reused)
+    try cluster.restart(2)
+    cluster.advance(by: .milliseconds(seed % 2 * 20))
+    cluster.heal()
+    cluster.advance(by: .seconds(5))
+    #expect(try cluster.perform(1, on: 2) == 2)
+  }
+
   @Test(arguments: 1...10 as ClosedRange<UInt64>)
   func allInitialMembersCanBeReplaced(_ seed: UInt64) async throws {
     let cluster = try makeCluster(seed: seed)

@@ -153,6 +153,24 @@ import Testing
     #expect(changes() == "-3 3=c:1|d:1|hint3:7")
   }
 
+  /// Node 3 is a member in this node's configuration, and node 9 is not.
+  @Test(arguments: [3, 9] as [NodeID], [false, true])
+  mutating func claimantWithNewestLogWins(_ id: NodeID, isLeader: Bool) throws {
+    book.update(try entry(0, Self.initialMembers), commit: 0)
+    book.setLeader(isLeader ? id : nil)
+    let successor = PeerIdentity(id: id, incarnation: UID(high: 2, low: id), isBootstrapped: true)
+    let removed = PeerIdentity(id: id, incarnation: incarnation(id), isBootstrapped: true)
+    let (new, old) = (LogPosition(term: 1, index: 9), LogPosition(term: 1, index: 5))
+    book.recordHandshake(from: successor, at: "y:1", lastEntry: new, isAhead: true)
+    book.recordHandshake(from: removed, at: "c:1", lastEntry: old, isAhead: true)
+    try book.validateIncarnation(of: successor)
+    // This node catches up, while the removed node hangs.
+    book.update(
+      try entry(7, [1: "a:1", id: "y:1"], incarnations: [id: successor.incarnation]), commit: 9)
+    book.recordHandshake(from: successor, at: "y:1", lastEntry: new)
+    try book.validateIncarnation(of: successor)
+  }
+
   /// An address counts as configured if it comes from the log or the startup options, but not if a
   /// peer merely advertised it.
   ///

@@ -19,6 +19,7 @@ package struct AddressBook {
   private struct InboundPeer {
     var address: PeerAddress
     var incarnation: UID
+    var lastEntry: LogPosition
     /// Whether its log was newer than this node's.
     var isAhead: Bool
     var isConnected = true
@@ -83,10 +84,12 @@ package struct AddressBook {
 
   /// Records the address that a node of this cluster advertised in an inbound handshake.
   package mutating func recordHandshake(
-    from peer: PeerIdentity, at address: String, isAhead: Bool = false
+    from peer: PeerIdentity, at address: String, lastEntry: LogPosition = LogPosition(),
+    isAhead: Bool = false
   ) {
     guard let advertised = PeerAddress("\(peer.id)=\(address)") else { return }
-    let inbound = InboundPeer(address: advertised, incarnation: peer.incarnation, isAhead: isAhead)
+    let inbound = InboundPeer(
+      address: advertised, incarnation: peer.incarnation, lastEntry: lastEntry, isAhead: isAhead)
     // Update a known peer in place. `expectedIncarnation` prefers the last peer in the list, so
     // moving the peer to the end would let two nodes that claim the same ID displace each other,
     // and force a reconnect, with every handshake.
@@ -149,18 +152,23 @@ package struct AddressBook {
 
   /// Returns the incarnation that the node with ID `peer` must have, or nil if it is unknown.
   ///
-  /// For a member, the incarnation comes from the configuration. For a non-member, it comes from
-  /// the newest inbound peer with that ID that is still connected.
+  /// It is the connected incarnation with the newest log, if that log is newer than this node's and
+  /// may thus have a later configuration. This does not apply to a member while another node leads,
+  /// because that member then needs no replies.
   ///
-  /// The leader is an exception. If there are inbound connections with the leader's ID, but none
-  /// has the configured incarnation, this node assumes that its configuration is stale and returns
-  /// the newest connected incarnation. Without a leader, that applies to a peer with a newer log, which
-  /// may need this node's vote.
+  /// Otherwise the incarnation comes from the configuration. For a non-member, or a leader whose
+  /// configured incarnation is not connected, it comes from the last peer that has connected.
   private func expectedIncarnation(of peer: NodeID) -> UID? {
     let connected = inboundPeers.filter { $0.address.id == peer && $0.isConnected }
-    guard let member = members[peer]?.incarnation else { return connected.last?.incarnation }
-    if connected.contains(where: { $0.incarnation == member }) { return member }
-    return connected.last { peer == leader || leader == nil && $0.isAhead }?.incarnation ?? member
+    let member = members[peer]?.incarnation
+    if member != nil, let leader, leader != peer { return member }
+    if let newest = connected.max(by: { $0.lastEntry < $1.lastEntry }), newest.isAhead {
+      return newest.incarnation
+    }
+    if member != nil, leader == nil || connected.contains(where: { $0.incarnation == member }) {
+      return member
+    }
+    return connected.last?.incarnation ?? member
   }
 
   private func candidateAddresses(of peer: NodeID, _ incarnation: UID?) -> [PeerAddress] {

@@ -214,7 +214,7 @@ final class PeerManager: @unchecked Sendable {
     if exchange(&isDecliningLeadership, with: declines) != declines { host.announce() }
   }
 
-  /// Returns whether a member's latest handshake says that it is shutting down or stalled.
+  /// Returns whether a member's latest handshake declines leadership.
   func declinesLeadership(_ peer: NodeID) -> Bool {
     member?.node.incarnation(of: peer).map { registry.declinesLeadership($0) } ?? false
   }
@@ -274,7 +274,8 @@ extension PeerManager: PeerDelegate {
     try admit(hello)
     if identity.isBootstrapped, hello.identity.isBootstrapped {
       let isAhead = member.map { hello.lastEntry > $0.node.lastPosition } ?? false
-      addresses.recordHandshake(from: hello.identity, at: hello.address, isAhead: isAhead)
+      addresses.recordHandshake(
+        from: hello.identity, at: hello.address, lastEntry: hello.lastEntry, isAhead: isAhead)
       updateConnections()
     }
   }
