@@ -28,9 +28,7 @@ public enum HaltReason: Hashable, Sendable {
 extension HaltReason {
   /// It may have written other entries in the terms that it has lost, which no leader can detect.
   package static let outdatedSoleVoter = inconsistentState(
-    "it is an old copy of a sole voter, or has lost a change of members (keep the directory, because "
-      + "a peer that runs on an old copy can also cause this; if no member with the current data "
-      + "leads, run `raftlog recover-quorum` on the most advanced one that is not a copy)")
+    "it is an old copy of a sole voter, or a peer has run with a copy of it")
 
   /// Whether the node can be restarted without risk to committed data.
   ///
@@ -57,6 +55,10 @@ extension HaltReason: CustomStringConvertible {
     case .logEndsBeforeApplied(let last, let applied):
       "committed entries are missing: the state machine has applied index \(applied), but the "
         + "log ends at index \(last); replace this member or restore its log"
+    case .inconsistentState(let detail) where self == .outdatedSoleVoter:
+      "the data directory has lost a change of members: \(detail). If this directory has the latest "
+        + "writes, stop the peers and run `raftlog recover-quorum` on it. Otherwise continue with "
+        + "the members that have them, and recover one of those if none leads"
     case .inconsistentState(let detail):
       "the data directory is inconsistent: \(detail); replace this member"
     case .voteLost(let observed, let stored):

@@ -244,7 +244,8 @@ package struct NodeRecovery: Sendable {
       "cannot open \(path): \(problems.joined(separator: "; ")). The cluster has no other voter to "
         + "repair it from, and the directory was not modified. Put back the original files if "
         + "they still exist (not older copies), or \(alternative)"
-        + (isAlone ? "" : ". If the cluster has a learner, recovering from it may lose less")
+        + (isAlone
+          ? "" : ". If a learner has writes that this node has lost, recover from that instead")
         + ". If this is an old copy, and other voters have joined since, replace it instead",
       findings: findings.filter { $0.severity >= .corrupt })
   }
