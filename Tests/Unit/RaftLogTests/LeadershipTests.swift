@@ -38,7 +38,8 @@ import Testing
       try await cluster.run { try await cluster[leader].transferLeadership(to: stopping[0]) }
     }
     #expect(
-      error?.message == "node \(stopping[0]) is shutting down or stalled; choose another voter")
+      error?.message
+        == "node \(stopping[0]) is shutting down, stalled or not intact; choose another voter")
     cluster.resign(leader)
     cluster.advance(by: .seconds(1))
     #expect(cluster[staying].preparedRuntime.leaderTerm == term + 1)

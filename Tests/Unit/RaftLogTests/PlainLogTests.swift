@@ -104,33 +104,62 @@ import Testing
     }
   }
 
-  /// A copy of a running node can combine an old snapshot with a manifest from after a later trim.
-  @Test func scrubReportsRetainedEntriesThatWereCompacted() async throws {
+  /// Appends 32 entries, and restarts the nodes from copies in which node 1 has compacted some. A
+  /// copy of a running node can combine an old snapshot with a manifest from after a later trim.
+  private func loseRetainedEntries(in cluster: TestCluster<ReplicatedLog<Int>>) async throws {
+    for value in 1...32 { try await cluster[1].append(value) }
+    try await cluster[1].takeSnapshot()
+    let copies = cluster.nodes.map { cluster[diskOf: $0].afterProcessCrash() }
+    try await trimAndScrub(cluster)
+    for id in cluster.nodes { cluster.kill(id) }
+    for name in ManifestHeader.names {
+      let file = try cluster[diskOf: 1].open(name, .read)
+      try copies[0].open(name, .update).write(file.read(file.size(), at: 0), at: 0)
+    }
+    for (id, copy) in zip(cluster.nodes, copies) {
+      cluster[diskOf: id] = copy
+      try cluster.restart(id)
+    }
+  }
+
+  private func trimAndScrub(_ cluster: TestCluster<ReplicatedLog<Int>>) async throws {
+    try await cluster[1].trim(before: 32)
+    try await cluster[1].takeSnapshot()
+    try await cluster.sleep(for: .seconds(5))
+    #expect(try await cluster[1].scrub().corruptFiles == [])
+  }
+
+  @Test func lostRetainedEntriesAreReportedAndNotPassedOn() async throws {
     let cluster = try TestCluster(nodes: 1) {
       ReplicatedLog(codec: .json(Int.self), configuration: $0)
     }
     try await cluster.run {
-      for value in 1...32 { try await cluster[1].append(value) }
-      try await cluster[1].takeSnapshot()
-      let copy = cluster[diskOf: 1].afterProcessCrash()
-      func trim() async throws {
-        try await cluster[1].trim(before: 32)
-        try await cluster[1].takeSnapshot()
-        try await cluster.sleep(for: .seconds(5))
-        #expect(try await cluster[1].scrub().corruptFiles == [])
-      }
-      try await trim()
-      cluster.kill(1)
-      for name in ManifestHeader.names {
-        let file = try cluster[diskOf: 1].open(name, .read)
-        try copy.open(name, .update).write(file.read(file.size(), at: 0), at: 0)
-      }
-      cluster[diskOf: 1] = copy
-      try cluster.restart(1)
+      try await loseRetainedEntries(in: cluster)
       try await cluster[1].append(33)
       let faults = try await cluster[1].scrub().corruptFiles
       #expect(faults.count == 1 && faults[0].contains("retains entries"))
-      try await trim()
+      try cluster.join(2)
+      let error = await requestError { try await cluster[1].add(2, at: cluster.address(of: 2)) }
+      #expect(error?.message.contains("lacks retained entries") == true)
+      try await trimAndScrub(cluster)
+      try await cluster[1].add(2, at: cluster.address(of: 2))
+    }
+  }
+
+  @Test func nodeThatLacksRetainedEntriesGivesUpLeadership() async throws {
+    try await cluster.run {
+      try await loseRetainedEntries(in: cluster)
+      for _ in 1...50 where try cluster.leader() != 1 {
+        for id in cluster.nodes { try cluster.restart(id) }
+      }
+      try #require(try cluster.leader() == 1)
+      try await cluster.sleep(for: .seconds(5))
+      #expect(try await cluster[1].scrub().corruptFiles.count == 1)
+      let leader = cluster[try cluster.leader()]
+      #expect(leader !== cluster[1])
+      #expect(try await leader.entries().values() == Array(1...32))
+      let error = await requestError { try await leader.transferLeadership(to: 1) }
+      #expect(error?.code == .invalidRequest)
     }
   }
 

@@ -50,7 +50,7 @@ public struct Status: Hashable, Sendable {
     package var lacksSpace = false
     /// See `SpaceReport.stepBytes`.
     package var stepBytes: Int
-    /// Whether the follower is shutting down or stalled. The runtime sets this.
+    /// Whether the follower is shutting down, stalled or lacks retained entries. The runtime sets this.
     package var declinesLeadership = false
   }
 

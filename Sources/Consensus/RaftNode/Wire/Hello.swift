@@ -77,7 +77,7 @@ package struct Hello: Hashable, Sendable {
   package var isRecipientSuspect = false
   /// Whether this reply precedes a rejection.
   package var isRejection: Bool { isRecipientRolledBack || isRecipientSuspect }
-  /// Whether the sender, which must be bootstrapped, is shutting down or stalled.
+  /// Whether the sender, which must be bootstrapped, is shutting down, stalled or not intact.
   package var declinesLeadership = false
   /// The time on the sender's wall clock.
   package var clock = LogTime.epoch

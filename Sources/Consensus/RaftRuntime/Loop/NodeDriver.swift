@@ -46,10 +46,10 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   /// know the new term and still forward proposals to this node. If it closed its connections
   /// earlier, the outcome of those proposals would be unknown.
   private var forwardingEnd: Duration?
-  /// The voters to which a stopping or stalled leader has tried to transfer leadership.
+  /// The voters to which a stopping or impaired leader has tried to transfer leadership.
   private var triedSuccessors: [NodeID] = []
   private var isHandingOver = false
-  /// When a stalled leader next tries to transfer leadership.
+  /// When an impaired leader next tries to transfer leadership.
   private var nextHandOver = Duration.zero
   /// The completions of `resign` that wait for a transfer.
   private var resignations: [() -> Void] = []
@@ -276,16 +276,18 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     if member.node.isOutOfSpace {
       proposals.abandonWrites(proposedBy: host.now - options.stallTimeout * 2, context: self)
     }
-    if !isShutdownAnnounced { declineLeadershipIfStalled(member) }
+    if !isShutdownAnnounced { declineLeadershipIfImpaired(member) }
     repeatTask(after: ReadinessMonitor.interval * slowdown) { [self] in watchReadiness() }
   }
 
   /// Clients follow the leader, so it must not be a node that cannot read or apply its log. The core
   /// steps down by itself if a write stalls.
-  private func declineLeadershipIfStalled(_ member: OpenMember) {
-    let isStalled = monitor.isReaderStalled || monitor.isStateMachineStalled
-    peers.setDeclinesLeadership(isStalled)
-    if !isStalled {
+  private func declineLeadershipIfImpaired(_ member: OpenMember) {
+    let isImpaired =
+      monitor.isReaderStalled || monitor.isStateMachineStalled
+      || member.node.compactedRetainedRange != nil
+    peers.setDeclinesLeadership(isImpaired)
+    if !isImpaired {
       // A slow command stalls every member. Give the others time to say so.
       nextHandOver = host.now + .seconds(1)
     } else if member.node.roleKind == .leader, !isHandingOver, host.now >= nextHandOver {
@@ -498,7 +500,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     {
       return reply.fail(
         ReplicatedLogError(
-          .invalidRequest, "node \(target) is shutting down or stalled; choose another voter")
+          .invalidRequest,
+          "node \(target) is shutting down, stalled or not intact; choose another voter")
       )
     }
     member.membership.submit(change, status: peers.status(of: member), reply)

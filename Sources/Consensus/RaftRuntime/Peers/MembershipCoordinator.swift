@@ -1,4 +1,5 @@
 import LogFormat
+import LogRecovery
 import Raft
 import RaftNode
 
@@ -252,6 +253,12 @@ final class MembershipCoordinator: @unchecked Sendable {
       return rejectPendingMember(
         "node \(peer.id) supports only version \(version), but the cluster needs version "
           + "\(versionMin); upgrade that node")
+    }
+    if versionMin != nil, members[peer.id] == nil, let lost = member.node.compactedRetainedRange {
+      return rejectPendingMember(
+        "the leader, node \(localID), lacks retained \(RangeFormat.entries(lost)), so node \(peer.id) "
+          + "would lack them too; retry once an intact voter leads, or if no member has them, trim "
+          + "them or delete their records")
     }
     self.pending = nil
     host.stopProbe()
