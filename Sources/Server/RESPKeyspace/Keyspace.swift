@@ -207,7 +207,7 @@ package struct Keyspace: Sendable {
   /// Removes all keys. Sessions are kept so that retried requests are still deduplicated.
   mutating func removeAll() {
     // Stored replies are copies of the data, and can fill a small disk on their own.
-    sessions.dropLargeReplies(toBytes: 256 << 10)
+    sessions.dropLargeReplies(aboveBytes: 256 << 10)
     guard !items.isEmpty else { return }
     if count < DeletionHistory.slotCount,
       keysBySerial.elements.reduce(0, { $0 + $1.1.count }) < DeletionHistory.flushedKeyBytesMax

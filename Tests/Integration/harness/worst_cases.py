@@ -193,6 +193,13 @@ def http(path, expected="HTTP/1.1 200", **options):
     return raw("admin", b"GET %s HTTP/1.1\r\n\r\n" % path.encode(), expected, **options)
 
 
+def store_replies(bench):
+    """Gives up to 1,000 sessions a reply that just counts as large."""
+    ids = range(1, min(bench.scripts.sizes["sessions"], 1000) + 1)
+    requests = "; ".join(f"RAFT SESSION {id} 1 GETEX k" for id in ids)
+    send(f"SET k {'v' * 250}; {requests}", "+OK")(bench)
+
+
 def relocate(bench):
     """Writes garbage until the leader relocates the old records, and waits for it to finish."""
 
@@ -464,7 +471,13 @@ ROUNDS = [
     [unbounded("DEL log streams[s#]", ":N")],
     [command("UNLINK log", ":1")],
     [unbounded("SET log v", "+OK")],
-    [command("FLUSHALL ASYNC", "+OK"), command("MULTI; queued x FLUSHALL; EXEC", "*N +OK")],
+    [
+        command("FLUSHALL ASYNC", "+OK"),
+        Case(
+            "MULTI; queued x FLUSHALL; EXEC, with stored replies",
+            [store_replies, send("MULTI; queued x FLUSHALL; EXEC", "*N +OK")],
+        ),
+    ],
     [
         Case("timer: the leader relocates the old records", [relocate]),
         command("FLUSHDB ASYNC", "+OK"),

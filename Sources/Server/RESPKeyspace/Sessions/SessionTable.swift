@@ -112,16 +112,15 @@ package struct SessionTable<Reply: SessionReply>: Sendable {
     }
     if session?.reply != nil { addedReplyBytes += bytes }
     sessions[id] = session
-    // Dropping in bulk amortizes the cost of sorting.
-    if largeReplyBytes > Self.largeReplyBytesMax {
-      dropLargeReplies(toBytes: Self.largeReplyBytesMax / 4 * 3)
-    }
+    dropLargeReplies(aboveBytes: Self.largeReplyBytesMax)
   }
 
-  /// Drops large replies, oldest first, until the others take at most `bytes`.
-  mutating func dropLargeReplies(toBytes bytes: Int) {
+  /// If the large replies take more than `limit`, drops the oldest until they take three quarters of
+  /// it. Dropping in bulk amortizes the cost of sorting.
+  mutating func dropLargeReplies(aboveBytes limit: Int) {
+    guard largeReplyBytes > limit else { return }
     let oldestFirst = largeReplies.map { (sessions[$0]!.lastUsed, $0) }.sorted { $0 < $1 }
-    for (_, id) in oldestFirst where largeReplyBytes > bytes {
+    for (_, id) in oldestFirst where largeReplyBytes > limit / 4 * 3 {
       largeReplies.remove(id)
       largeReplyBytes -= sessions[id]!.reply.take()!.memoryBytes
     }
