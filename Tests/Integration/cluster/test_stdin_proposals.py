@@ -96,6 +96,17 @@ def test_lines_keep_their_id_and_are_not_duplicated_when_leader_is_killed(cluste
     assert not [line for line, count in collections.Counter(records.values()).items() if count > 1]
 
 
+def test_line_that_is_too_large_for_the_disk_gets_an_error(cluster):
+    (node,) = cluster.nodes = cluster.create_nodes(1)
+    lines, output = ["a", "x" * 4_000_000, "b"], Path("output")
+    Path("input").write_text("\n".join(lines))
+    node.start("--stdin", "--log-max", "32MiB", stdin="input", stdout=output)
+    cluster.wait_until(lambda: output.read_text().count("\n") == 3, "all lines have a reply")
+    first, error, last = output.read_text().splitlines()
+    assert error.startswith("error: ERR ") and "too large" in error
+    assert read_stream(cluster) == {first: "a", last: "b"}
+
+
 def test_errors_are_printed_in_order_and_an_overlong_line_stops_the_node(cluster):
     (node,) = cluster.nodes = cluster.create_nodes(1)
     output = Path("output")

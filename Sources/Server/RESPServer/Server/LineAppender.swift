@@ -43,13 +43,19 @@ package struct LineAppender: Sendable {
       return Array(repeating: .rejected(message: CommandError.outOfMemory.message), count: count)
     }
     let entry = batch.encodeEntry()
+    var options = ProposalOptions()
+    if entry.count > node.configuration.options.engine.proposalBatchBytesMax {
+      options.spaceUse = .records
+    }
     let result = await withCheckedContinuation { continuation in
-      node.perform(payload: entry) { continuation.resume(returning: $0) }
+      node.perform(payload: entry, options: options) { continuation.resume(returning: $0) }
     }
     switch result {
     case .success(let output): return output.replies.map { Outcome($0.reply) }
     case .failure(let error) where error.mayHaveTakenEffect:
       return Array(repeating: .unknown, count: count)
+    case .failure(let error) where error.code == .tooLarge:
+      return count > 1 ? try await append(lines.prefix(1)) : [.rejected(message: "ERR \(error)")]
     case .failure(let error): throw error
     }
   }

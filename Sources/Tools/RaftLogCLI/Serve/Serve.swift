@@ -19,7 +19,8 @@ struct Serve: ParsableCommand {
       With --stdin, the node runs `XADD stdin * line TEXT` for each line of standard input, even \
       if it is not the leader. For each line, in order, it prints the ID of the committed record, \
       `unknown` if the line may or may not have been committed, or `error:` and the error reply. \
-      The node keeps running after the input ends.
+      A line waits while there is no leader or no disk space. The node keeps running after the \
+      input ends.
 
       On SIGINT, SIGTERM or SIGHUP, the node sends pending replies, transfers leadership, closes \
       the log and exits with status 0. A second signal terminates it immediately.

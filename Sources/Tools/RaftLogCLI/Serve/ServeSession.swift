@@ -191,8 +191,6 @@ struct ServeSession: Sendable {
       // Stop reading input without throwing an error, because `node.run()` reports why the node
       // stopped.
       case .failure(let error) where error.code == .stopped: return input.stop()
-      case .failure(let error) where error.code == .tooLarge:
-        throw CommandFailure(.badInput, "cannot propose the input lines: \(error)")
       // The proposal was rejected, for example because there is no leader or the leader is
       // overloaded. Nothing was appended, so a retry is safe.
       case .failure: Pause.milliseconds(10)
