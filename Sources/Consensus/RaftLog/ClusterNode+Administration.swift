@@ -98,8 +98,9 @@ extension ClusterNode {
 
   /// Changes several members at once. Call this on the leader.
   ///
-  /// Unlike `add`, this method does not contact new members to verify their identity. A node that
-  /// the change makes a voter must be a learner, and has five seconds to apply the current log.
+  /// Unlike `add`, this method does not contact new members to verify their identity and version.
+  /// A node that the change makes a voter must be a learner, and has five seconds to apply the
+  /// current log.
   ///
   /// - Parameter change: The change to propose.
   /// - Returns: The position of the committed configuration entry.

@@ -109,6 +109,16 @@ final class MembershipCoordinator: @unchecked Sendable {
   }
 
   private func propose(_ change: MembershipChange, _ reply: Reply<LogPosition>) {
+    if let member = context.stage.member, let lost = member.node.compactedRetainedRange,
+      change.changes.contains(where: { $0.isAddition(to: member.node.status.members) })
+    {
+      return reply.fail(
+        ReplicatedLogError(
+          .invalidRequest,
+          "nothing was changed: the leader, node \(localID), lacks retained "
+            + "\(RangeFormat.entries(lost)), so a new member would lack them too; retry once an "
+            + "intact voter leads, or if no member has them, trim them or delete their records"))
+    }
     let id = proposals.registerChange { reply.complete($0.result) }
     context.step(.changeMembers(id, recordingLocalAddress(in: change)))
   }
@@ -254,12 +264,6 @@ final class MembershipCoordinator: @unchecked Sendable {
         "node \(peer.id) supports only version \(version), but the cluster needs version "
           + "\(versionMin); upgrade that node")
     }
-    if versionMin != nil, members[peer.id] == nil, let lost = member.node.compactedRetainedRange {
-      return rejectPendingMember(
-        "the leader, node \(localID), lacks retained \(RangeFormat.entries(lost)), so node \(peer.id) "
-          + "would lack them too; retry once an intact voter leads, or if no member has them, trim "
-          + "them or delete their records")
-    }
     self.pending = nil
     host.stopProbe()
     guard versionMin != nil else {
@@ -293,13 +297,8 @@ extension Status {
   /// Returns the progress of the nodes that `change` turns into voters, which must be members.
   fileprivate func newVoters(in change: MembershipChange) throws(ReplicatedLogError) -> [Peer] {
     let members = try leaderConfiguration()
-    let changes: [MemberChange] =
-      switch change {
-      case .change(let changes), .joint(let changes, _): changes
-      case .leaveJoint: []
-      }
     var result: [Peer] = []
-    for case .voter(let member) in changes where !members.isVoter(member.id) {
+    for case .voter(let member) in change.changes where !members.isVoter(member.id) {
       guard let peer = peers.first(where: { $0.id == member.id }) else {
         throw ReplicatedLogError(
           .invalidRequest,
@@ -308,6 +307,25 @@ extension Status {
       result.append(peer)
     }
     return result
+  }
+}
+
+extension MembershipChange {
+  fileprivate var changes: [MemberChange] {
+    switch self {
+    case .change(let changes), .joint(let changes, _): changes
+    case .leaveJoint: []
+    }
+  }
+}
+
+extension MemberChange {
+  fileprivate func isAddition(to members: [Member]) -> Bool {
+    switch self {
+    case .voter(let new), .learner(let new), .joining(let new):
+      !members.contains { $0.id == new.id }
+    case .remove, .address: false
+    }
   }
 }
 
