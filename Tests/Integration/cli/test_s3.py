@@ -21,7 +21,8 @@ from harness.s3 import ACCESS_KEY, REGION, SECRET_KEY, signature
 
 pytestmark = [pytest.mark.extended, pytest.mark.s3]
 
-URL = "s3://bucket/backups/archive"
+# The name of a hosted group contains `@`.
+URL = "s3://bucket/shop@1f/archive"
 TOKEN = "a-session/token+="
 LINES = [f"line {n}" for n in range(1, 10)]
 

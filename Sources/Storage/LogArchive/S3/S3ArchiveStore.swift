@@ -40,7 +40,9 @@
     public init(url: String, environment: [String: String]? = nil) throws(ArchiveError) {
       let parts = url.dropFirst("s3://".count).split(separator: "/")
       guard url.hasPrefix("s3://"), !url.hasPrefix("s3:///"), let bucket = parts.first,
-        parts.allSatisfy(S3Client.isPlainName)
+        S3Client.isPlainName(bucket),
+        // The prefix may contain the identity of a hosted group.
+        parts.allSatisfy({ S3Client.isPlainName($0.replacing("@", with: "-")) })
       else {
         // The URL may contain credentials.
         throw ArchiveError(

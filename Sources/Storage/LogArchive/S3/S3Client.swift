@@ -131,7 +131,8 @@
       body: ByteBuffer? = nil, responseBytes: Int = 0, accepting: [String] = [],
       retries: Bool = true
     ) throws(ArchiveError) -> HTTPClient.Response {
-      let path = key.isEmpty && !bucketPath.isEmpty ? bucketPath : "\(bucketPath)/\(key)"
+      let escapedKey = key.replacing("@", with: "%40")
+      let path = key.isEmpty && !bucketPath.isEmpty ? bucketPath : "\(bucketPath)/\(escapedKey)"
       let query = S3Signer.encode(query)
       var headers = ["host": host]
       headers["range"] = range.map { "bytes=\($0.lowerBound)-\($0.upperBound - 1)" }

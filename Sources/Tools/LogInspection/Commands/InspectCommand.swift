@@ -18,7 +18,8 @@ struct CommonOptions: ParsableArguments {
     }
     // Messages quote the path.
     if let scheme = path.firstRange(of: "://"), !path.hasPrefix("file:///"),
-      path[scheme.upperBound...].contains(where: "@:?#".contains)
+      path[scheme.upperBound...].contains(where: ":?#".contains)
+        || path[scheme.upperBound...].prefix(while: { $0 != "/" }).contains("@")
     {
       throw ValidationError(
         "PATH must be a URL without credentials, a port or a query; use AWS_ACCESS_KEY_ID, "
