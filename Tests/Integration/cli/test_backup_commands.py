@@ -294,6 +294,8 @@ def test_wrong_locations_are_rejected_without_changes(source):
     backup(other, to="second")
     shutil.copytree("second", "archive", dirs_exist_ok=True)
     assert "several clusters" in restore(status=Exit.INCOMPATIBLE).stderr
+    shutil.copytree("second", other.path, dirs_exist_ok=True)
+    assert "both a log and an archive" in walinspect("verify", other, status=Exit.USAGE).stderr
 
 
 def test_copies_that_have_forgotten_their_epochs_are_not_mixed():

@@ -11,11 +11,14 @@ struct ArchiveInspection {
   /// Returns `nil` unless the path is a URL, or a directory that contains a history.
   init?(_ options: CommonOptions) throws {
     let files = (try? CommandEnvironment.directory(options.path).list()) ?? []
-    guard
-      files.isEmpty && options.path.contains("://")
-        || files.contains(where: { !$0.isRegular && ArchiveHistory.isDirectory($0.name) })
-          && !files.contains(where: { ManifestHeader.names.contains($0.name) })
-    else { return nil }
+    let history = files.first { !$0.isRegular && ArchiveHistory.isDirectory($0.name) }
+    guard history != nil || files.isEmpty && options.path.contains("://") else { return nil }
+    if let history, files.contains(where: { ManifestHeader.names.contains($0.name) }) {
+      throw ArchiveError(
+        .invalidLocation,
+        "\(options.path) contains both a log and an archive; move \(history.name) and any other "
+          + "history to a directory of their own")
+    }
     archive = try Archive(url: options.path)
   }
 
