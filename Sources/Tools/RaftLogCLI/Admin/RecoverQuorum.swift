@@ -212,8 +212,8 @@ struct RecoverQuorum: RaftlogCommand {
         ? "the node has compacted them, and lacks the later entries that moved or deleted them"
         : recovery.survivor.incompleteRetainedRange != nil
           ? "the node has yet to receive some of them; prefer a node that has caught up"
-          : "the last of them is unreadable; to keep the others, start the cluster and delete only "
-            + "that record with XDEL"
+          : "the last of them is unreadable; to keep the others, start the cluster and release only "
+            + "that entry (on a server, delete its records with XDEL)"
       try StandardOutput.line("loss to accept      retained \(loss), because \(reason)")
     }
     if let loss = recovery.loss {
