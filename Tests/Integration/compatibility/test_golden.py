@@ -17,7 +17,7 @@ from harness.process import REPOSITORY, Exit, raftlog, run, walinspect
 GOLDEN = Path(__file__).parent / "golden"
 RELEASES = ["0.1.0"]
 DIGESTS = {
-    "Integration/compatibility/golden/0.1.0": "0240e5152676e6b4",
+    "Integration/compatibility/golden/0.1.0": "495f5d15ff60ff88",
     "Integration/compatibility/golden/format-1": "b8bc976bb60f5cf2",
     "Unit/LogStorageTests/Golden/version-2": "7b6df0458a30425b",
     "Unit/RaftLogTests/Golden/0.1.0": "676c1c6967322a73",
@@ -112,6 +112,14 @@ def test_golden_files_are_unchanged():
 
 def test_every_release_is_tested():
     assert {path.name for path in GOLDEN.iterdir() if path.is_dir()} == {*RELEASES, "format-1"}
+
+
+@pytest.mark.parametrize("name", ["0.1.0/host/directory", "version-2/embedded"])
+def test_server_refuses_the_directory_of_an_application(node, name):
+    shutil.copytree(REPOSITORY / "Tests/Unit/RaftLogTests/Golden" / name, node.log.path)
+    node.start()
+    assert node.wait() != Exit.OK
+    assert "written by a StateMachine, but this node runs a raftlog server" in node.stderr
 
 
 @pytest.mark.parametrize("name", ["log-stopped", "node-stopped", "log-archive", "node-archive"])

@@ -8,12 +8,16 @@ package enum ReplicaKind: UInt8, Sendable {
   case log = 4
   case inMemory = 5
   case persistent = 6
+  /// The format of `inMemory`. The server has its own kind, because `raftlog serve` can be given
+  /// the directory of any application.
+  case server = 7
 
   private var typeName: String {
     switch self {
     case .log: "ReplicatedLog"
     case .inMemory: "StateMachine"
     case .persistent: "PersistentStateMachine"
+    case .server: "raftlog server"
     }
   }
 

@@ -26,7 +26,9 @@ package final class InMemoryReplica<Machine: StateMachine>: ReplicaState, @unche
     self.observer = observer
   }
 
-  package var kind: ReplicaKind { .inMemory }
+  package var kind: ReplicaKind {
+    Machine.self is any ServerStateMachine.Type ? .server : .inMemory
+  }
   package var hasInitialState: Bool { !(Machine.self is any InitiallyEmpty.Type) }
 
   package func apply(_ entry: borrowing Entry, for proposer: AnyProposalWaiter?) throws {

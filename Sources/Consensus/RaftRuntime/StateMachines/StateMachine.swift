@@ -204,3 +204,6 @@ package protocol RecoveryObserver {
 
 /// A state machine that starts empty on every node, so that its initial state is not replicated.
 package protocol InitiallyEmpty {}
+
+/// The state machine of `raftlog serve`. See `ReplicaKind.server`.
+package protocol ServerStateMachine: InitiallyEmpty {}

@@ -8,7 +8,7 @@ import Synchronization
 ///
 /// Blocked stream readers are woken only between transactions, so they never see a partially
 /// applied transaction.
-package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, InitiallyEmpty,
+package struct KeyspaceMachine: StateMachine, RelocatingStateMachine, ServerStateMachine,
   RecoveryObserver
 {
   /// The result of applying a transaction.

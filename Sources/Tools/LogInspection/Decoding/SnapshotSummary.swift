@@ -29,12 +29,11 @@ struct SnapshotSummary {
     keyspace = stateBytes > 0 && configuration != nil ? try Self.keyspace(in: content) : nil
   }
 
-  /// Decodes the records of a state machine in memory. A snapshot does not name its state machine,
-  /// so the state counts as a keyspace if every record decodes.
+  /// Returns nil unless the snapshot is that of a server, and every record decodes.
   static func keyspace(in content: SnapshotContent) throws -> KeyspaceSummary? {
     do {
       var state = StateReader(content.state)
-      _ = try StateHeader(from: &state, expecting: .inMemory)
+      _ = try StateHeader(from: &state, expecting: .server)
       // Skip the idempotency keys, which end with an empty record.
       while let key = try state.readRecord(), !key.isEmpty {}
       let progress = ProgressLine("counting keys")
