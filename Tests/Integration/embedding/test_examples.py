@@ -3,11 +3,12 @@
 import re
 import shutil
 import time
+from pathlib import Path
 
 import pytest
 
 from harness.embedded import EmbeddedNode, add_node, leader_of, start_cluster
-from harness.process import REPOSITORY, TIMEOUT, run, wait_until
+from harness.process import REPOSITORY, TIMEOUT, run, spawn, wait_until
 from harness.toolchain import run_tool
 
 # Building the examples takes a minute. The default tier runs the programs of the README instead.
@@ -72,6 +73,26 @@ def test_each_source_file_imports_at_most_one_raftlog_module():
     for path in REPOSITORY.glob("Docs/Examples/*/*/*.swift"):
         imported = set(re.findall(r"(?m)^import (\w+)", path.read_text("utf-8")))
         assert len(imported & modules) <= 1, path
+
+
+def test_server_refuses_a_feed_that_was_restored_without_entries(examples):
+    node = EmbeddedNode(examples / "Feed").start()
+    node.send("a")
+    consumed(node, 1)
+    node.stop()
+    log = node.directory / "log"
+    run("raftlog", "backup", "--data", log, "--to", "archive")
+    shutil.rmtree(log)
+    (node.directory / "cursor").unlink()
+    run("raftlog", "restore", "--from", "archive", "--data", log, "--to-index", 0)
+    node.start().send("b")
+    assert consumed(node, 2) == ["a", "b"]
+    node.stop()
+    server = spawn("raftlog", "serve", "--data", log, stderr="server.stderr")
+    assert server.wait(TIMEOUT) != 0
+    assert "written by a ReplicatedLog" in Path("server.stderr").read_text()
+    node.start().send("c")
+    assert consumed(node, 3) == ["a", "b", "c"]
 
 
 def test_feed_consumer_resumes_in_a_cluster_and_a_new_node_receives_all_entries(examples):

@@ -166,7 +166,10 @@ package final class Applier: @unchecked Sendable {
   private func applyInternal(
     _ entry: Entry, to state: any ReplicaState, for proposer: AnyProposalWaiter?
   ) throws {
-    if entry.kind == .noop, entry.index == 1 { try kind.validate(entry.payload.first, of: "log") }
+    // Only the first no-op counts, because a node of another kind appends one before it halts.
+    if entry.kind == .noop, state.control.epochs.epochs.isEmpty {
+      try kind.validate(entry.payload.first, of: "log")
+    }
     let controls: [ControlEntry] =
       switch entry.kind {
       case .control: [try ControlEntry(decoding: entry.payload)]

@@ -21,8 +21,8 @@ package enum ReplicaKind: UInt8, Sendable {
     }
   }
 
-  /// The payload of no-op entries. The first entry of a log is a no-op, so it identifies the kind
-  /// of the cluster until there is a snapshot.
+  /// The payload of no-op entries. The first no-op identifies the kind of the cluster until there is
+  /// a snapshot.
   ///
   /// Control entries may follow, each with its size (u32); see `Node.openingPayload`. The node adds
   /// the ID of the epoch.
