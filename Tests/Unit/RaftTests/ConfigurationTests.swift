@@ -64,6 +64,8 @@ import Testing
     var selfReplacing = member(4)
     selfReplacing.replaced = 4
     #expect(errorCode { try three.applying([.joining(selfReplacing)]) } == .malformed)
+    selfReplacing.replaced = 0
+    #expect(errorCode { try three.applying([.joining(selfReplacing)]) } == .malformed)
   }
 
   @Test func addressChangePreservesQuorumAndMembers() throws {

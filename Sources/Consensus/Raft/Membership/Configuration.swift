@@ -139,7 +139,7 @@ public struct Configuration: Hashable, Sendable {
         "the address of member \(member.id) is too long: \(member.address.utf8.count) bytes "
           + "(limit \(Self.addressBytesMax) bytes)")
     }
-    guard members.first?.id != 0 else {
+    guard !members.contains(where: { $0.id == 0 || $0.replaced == 0 }) else {
       throw ConfigurationError(.malformed, "member ID must not be 0")
     }
     if !isJoint, let member = members.first(where: \.suffrage.isJoint) {
