@@ -21,8 +21,7 @@ from harness.s3 import ACCESS_KEY, REGION, SECRET_KEY, signature
 
 pytestmark = [pytest.mark.extended, pytest.mark.s3]
 
-# The name of a hosted group contains `@`.
-URL = "s3://bucket/shop@1f/archive"
+URL = "s3://bucket/backups/archive"
 TOKEN = "a-session/token+="
 LINES = [f"line {n}" for n in range(1, 10)]
 
@@ -126,6 +125,14 @@ def test_backup_restore_and_pruning(minio, source):
     assert "verdict: clean" in walinspect("verify", URL).stdout
     assert "entry 10:" in walinspect("dump", URL).stdout
     restore()
+    assert Log("restored").read().stdout == source.read().stdout
+
+
+def test_prefix_may_contain_the_name_of_a_hosted_group(minio, source):
+    url = "s3://bucket/backups/shop@1f"
+    backup(source, to=url)
+    assert "verdict: clean" in walinspect("verify", url).stdout
+    restore(source=url)
     assert Log("restored").read().stdout == source.read().stdout
 
 
