@@ -9,10 +9,6 @@ package struct DiskExecutor: ~Copyable {
   package let directory: any StorageDirectory
   private var openFiles: [(name: String, file: any StorageFile)] = []
   private var nextDeletionCheck = Duration.zero
-  /// The start of the last write to a segment that is still in use. It contains a frame's checksum.
-  private var lastFrame: (name: String, offset: Int, prefix: UInt64)?
-  /// Whether that segment has been closed by `closeFiles`, and not checked since.
-  private var isSuspended = false
 
   package init(directory: any StorageDirectory) { self.directory = directory }
 
@@ -51,9 +47,6 @@ package struct DiskExecutor: ~Copyable {
       try create(name).extendWithZeros(to: zeros)
     case .write(let name, let bytes, let offset, let zeros):
       try file(name).write(bytes, at: offset, trailingZeros: zeros)
-      if lastFrame?.name == name || name.hasSuffix(".wal"), let prefix = Self.prefix(of: bytes) {
-        lastFrame = (name, offset, prefix)
-      }
     case .sync(let name):
       try file(name).sync()
     case .truncate(let name, let size):
@@ -78,43 +71,22 @@ package struct DiskExecutor: ~Copyable {
     }
   }
 
-  /// Closes all files. Later steps open them again.
-  package mutating func closeFiles() { (openFiles, isSuspended) = ([], true) }
-
-  /// Returns a failure if a segment in use has been deleted or replaced. Writes and syncs
+  /// Returns a failure if an open segment has been deleted or replaced. Writes and syncs
   /// still succeed on such a file, but its entries vanish when it is closed.
   ///
-  /// A segment is checked every 250 ms, and before `steps` that close it. After `closeFiles`, the
-  /// file with its name must still contain the last frame.
+  /// A segment is checked every 250 ms, and before `steps` that close it.
   package mutating func checkForDeletion(_ steps: [DiskStep], now: Duration) -> StepFailure? {
-    if exchange(&isSuspended, with: false), let (name, offset, prefix) = lastFrame {
-      do {
-        guard Self.prefix(of: try file(name).read(8, at: offset)) == prefix else {
-          return deletion(of: name)
-        }
-      } catch {
-        return error.isNotFound ? deletion(of: name) : StepFailure(step: .sync(name), error: error)
-      }
-    }
     let isDue = now >= nextDeletionCheck
     guard isDue || steps.contains(where: { if case .close = $0 { true } else { false } }) else {
       return nil
     }
     nextDeletionCheck = now + .milliseconds(250)
     for (name, file) in openFiles where name.hasSuffix(".wal") && file.isDeleted {
-      return deletion(of: name)
+      let error = StorageError(
+        .sync, path: "\(directory.path)/\(name)", errno: .noSuchFileOrDirectory)
+      return StepFailure(step: .sync(name), error: error)
     }
     return nil
-  }
-
-  private func deletion(of name: String) -> StepFailure {
-    let error = StorageError(
-      .sync, path: "\(directory.path)/\(name)", errno: .noSuchFileOrDirectory)
-    return StepFailure(step: .sync(name), error: error)
-  }
-
-  private static func prefix(of bytes: Bytes) -> UInt64? {
-    bytes.count < 8 ? nil : unsafe bytes.span.unsafeLoadUnaligned(as: UInt64.self)
   }
 
   /// Opens `name` again, so that later steps use the file that has this name now. If that fails,
@@ -149,10 +121,7 @@ package struct DiskExecutor: ~Copyable {
     }
   }
 
-  private mutating func close(_ name: String) {
-    openFiles.removeAll { $0.name == name }
-    if lastFrame?.name == name { lastFrame = nil }
-  }
+  private mutating func close(_ name: String) { openFiles.removeAll { $0.name == name } }
 
   /// Copies a file in 1 MiB chunks to bound memory use. Unreadable sectors are filled with 0xEE.
   private mutating func copy(

@@ -506,21 +506,6 @@ import Testing
     }
   }
 
-  @Test func sleepingGroupDoesNotWriteToAnOldCopyOfItsSegment() async throws {
-    try await withHosts(1, members: [1]) { hosts in
-      let log = try await hosts[1].group("a")!
-      let disk = hosts.platform(of: 1).disks[log.configuration.directory]!
-      let old = disk.afterProcessCrash()
-      try await log.append([2])
-      try await hosts.sleep(for: .seconds(5))
-      for name in try old.list().map(\.name) where name.hasSuffix(".wal") {
-        let file = try old.open(name, .read)
-        try disk.open(name, .update).write(file.read(file.size(), at: 0), at: 0)
-      }
-      await #expect(throws: ReplicatedLogError.self) { try await log.append([3]) }
-    }
-  }
-
   @Test func sleepKeepsTheEvidenceOfARollback() async throws {
     try await withHosts { hosts in
       let (leader, victim) = (leader(hosts), leader(hosts) % 3 + 1)

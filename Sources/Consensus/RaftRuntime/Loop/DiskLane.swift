@@ -36,7 +36,7 @@ final class DiskLane: @unchecked Sendable {
     return result
   }
 
-  func closeFiles() { executor.closeFiles() }
+  func closeFiles() { executor = DiskExecutor(directory: executor.directory) }
 
   /// Aborts current and future snapshot writes at their next block. Thread-safe.
   func cancelSnapshotWrites() { isCancelled.store(true, ordering: .relaxed) }
