@@ -9,6 +9,13 @@ package struct DiskExecutor: ~Copyable {
   package let directory: any StorageDirectory
   private var openFiles: [(name: String, file: any StorageFile)] = []
   private var nextDeletionCheck = Duration.zero
+  /// The last frame that was written to a segment that is still in use.
+  private var lastFrame: Frame?
+  /// What `lastFrame` was at the first call of `closeFiles` since the last check for deletion.
+  private var frameBeforeClosing: Frame?
+
+  /// The place of a write, and its first eight bytes, which end with a checksum.
+  private typealias Frame = (name: String, offset: Int, prefix: UInt64)
 
   package init(directory: any StorageDirectory) { self.directory = directory }
 
@@ -47,6 +54,9 @@ package struct DiskExecutor: ~Copyable {
       try create(name).extendWithZeros(to: zeros)
     case .write(let name, let bytes, let offset, let zeros):
       try file(name).write(bytes, at: offset, trailingZeros: zeros)
+      if name.hasSuffix(".wal"), let prefix = Self.prefix(of: bytes) {
+        lastFrame = (name, offset, prefix)
+      }
     case .sync(let name):
       try file(name).sync()
     case .truncate(let name, let size):
@@ -71,7 +81,12 @@ package struct DiskExecutor: ~Copyable {
     }
   }
 
-  /// Returns a failure if an open segment has been deleted or replaced. Writes and syncs
+  /// Closes all files. Later steps open them again.
+  package mutating func closeFiles() {
+    (openFiles, frameBeforeClosing) = ([], frameBeforeClosing ?? lastFrame)
+  }
+
+  /// Returns a failure if a segment in use has been deleted or replaced. Writes and syncs
   /// still succeed on such a file, but its entries vanish when it is closed.
   ///
   /// A segment is checked every 250 ms, and before `steps` that close it.
@@ -81,12 +96,31 @@ package struct DiskExecutor: ~Copyable {
       return nil
     }
     nextDeletionCheck = now + .milliseconds(250)
-    for (name, file) in openFiles where name.hasSuffix(".wal") && file.isDeleted {
+    let frames = frameBeforeClosing.take().map { [$0, lastFrame ?? $0] } ?? []
+    let name =
+      frames.first { isMissing($0) }?.name
+      ?? openFiles.first { $0.name.hasSuffix(".wal") && $0.file.isDeleted }?.name
+    return name.map {
       let error = StorageError(
-        .sync, path: "\(directory.path)/\(name)", errno: .noSuchFileOrDirectory)
-      return StepFailure(step: .sync(name), error: error)
+        .sync, path: "\(directory.path)/\($0)", errno: .noSuchFileOrDirectory)
+      return StepFailure(step: .sync($0), error: error)
     }
-    return nil
+  }
+
+  /// Whether the name now belongs to a file without this frame. One wrong byte, or a sector that
+  /// cannot be read, is damage to the same file, which a scrub handles.
+  private func isMissing(_ frame: Frame) -> Bool {
+    do {
+      let bytes = try directory.open(frame.name, .read).read(8, at: frame.offset)
+      guard let difference = Self.prefix(of: bytes).map({ $0 ^ frame.prefix }) else { return true }
+      return difference >> (difference.trailingZeroBitCount & ~7) > 0xFF
+    } catch {
+      return error.isNotFound
+    }
+  }
+
+  private static func prefix(of bytes: Bytes) -> UInt64? {
+    bytes.count < 8 ? nil : unsafe bytes.span.unsafeLoadUnaligned(as: UInt64.self)
   }
 
   /// Opens `name` again, so that later steps use the file that has this name now. If that fails,
@@ -121,7 +155,11 @@ package struct DiskExecutor: ~Copyable {
     }
   }
 
-  private mutating func close(_ name: String) { openFiles.removeAll { $0.name == name } }
+  private mutating func close(_ name: String) {
+    openFiles.removeAll { $0.name == name }
+    if lastFrame?.name == name { lastFrame = nil }
+    if frameBeforeClosing?.name == name { frameBeforeClosing = nil }
+  }
 
   /// Copies a file in 1 MiB chunks to bound memory use. Unreadable sectors are filled with 0xEE.
   private mutating func copy(

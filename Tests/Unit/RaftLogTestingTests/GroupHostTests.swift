@@ -506,6 +506,22 @@ import Testing
     }
   }
 
+  @Test(arguments: [false, true]) func sleepingGroupRefusesAnOldSegment(isCut: Bool) async throws {
+    try await withHosts(1, members: [1]) { hosts in
+      let log = try await hosts[1].group("a")!
+      let disk = hosts.platform(of: 1).disks[log.configuration.directory]!
+      let old = disk.afterProcessCrash()
+      try await log.append([2])
+      try await hosts.sleep(for: .seconds(5))
+      for name in try old.list().map(\.name) where name.hasSuffix(".wal") {
+        let (file, target) = try (old.open(name, .read), disk.open(name, .update))
+        try target.write(file.read(file.size(), at: 0), at: 0)
+        if isCut { try target.truncate(to: 4096) }
+      }
+      await #expect(throws: ReplicatedLogError.self) { try await log.append([3]) }
+    }
+  }
+
   @Test func sleepKeepsTheEvidenceOfARollback() async throws {
     try await withHosts { hosts in
       let (leader, victim) = (leader(hosts), leader(hosts) % 3 + 1)

@@ -36,7 +36,7 @@ final class DiskLane: @unchecked Sendable {
     return result
   }
 
-  func closeFiles() { executor = DiskExecutor(directory: executor.directory) }
+  func closeFiles() { executor.closeFiles() }
 
   /// Aborts current and future snapshot writes at their next block. Thread-safe.
   func cancelSnapshotWrites() { isCancelled.store(true, ordering: .relaxed) }
