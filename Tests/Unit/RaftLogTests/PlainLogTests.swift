@@ -138,6 +138,8 @@ import Testing
       try await cluster[1].append(33)
       let faults = try await cluster[1].scrub().corruptFiles
       #expect(faults.count == 1 && faults[0].contains("retains entries"))
+      let skip = await requestError { for try await _ in cluster[1].follow() { break } }
+      #expect(skip?.code == .storage)
       try cluster.join(2)
       let error = await requestError { try await cluster[1].add(2, at: cluster.address(of: 2)) }
       #expect(error?.message.contains("lacks retained entries") == true)

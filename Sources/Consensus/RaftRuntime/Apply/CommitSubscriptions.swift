@@ -49,8 +49,14 @@ final class CommitSubscriptions: @unchecked Sendable {
     guard !context.stage.isStopped else { return reply.fail(.stopped) }
     guard let member = context.stage.member else { return awaitCommit(request) }
     let (first, last) = (member.node.firstIndex, min(request.last, member.applyScheduler.target))
-    if index < first, request.deadline != nil, member.node.lacksRetainedEntries {
-      return reply.fail(.notReplicating)
+    if index < first, member.node.lacksRetainedEntries {
+      // With `trimmed`, a read from the earliest entry would skip them.
+      guard member.node.isSoleMember, member.node.applied >= member.applyScheduler.target else {
+        return reply.fail(.notReplicating)
+      }
+      let message =
+        "this node has lost the retained entries before \(first); restore a backup, or trim them"
+      return reply.fail(ReplicatedLogError(.storage, message))
     }
     guard index >= first else { return reply.fail(.trimmed(index, firstIndex: first)) }
     guard index <= last,
