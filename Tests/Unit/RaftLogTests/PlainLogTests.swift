@@ -322,6 +322,19 @@ import Testing
     }
   }
 
+  @Test func sizeLimitCountsSegmentsThatACrashHasCut() async throws {
+    let cluster = try TestCluster(nodes: 1) { ReplicatedLog(configuration: $0) }
+    try await cluster.run {
+      try await cluster[1].setRetention(bytes: 40_000)
+      for _ in 1...30 {
+        for _ in 1...4 { try await cluster[1].append([UInt8](repeating: 1, count: 3976)) }
+        try cluster.restart(1)
+      }
+      try await cluster.sleep(for: .seconds(3))
+      #expect((10...18).contains(try await cluster[1].entries().values().count))
+    }
+  }
+
   @Test func ageLimitSurvivesARestartAndKeepsRecentEntries() async throws {
     try await cluster.run {
       try await cluster[1].setRetention(age: .seconds(10))

@@ -17,6 +17,8 @@ public struct StorageStatus: Hashable, Sendable {
     public var isSealed: Bool
     /// The size that a retention limit counts: the uncompressed payloads, plus 24 bytes per entry.
     public var entryBytes = 0
+    /// Whether the file also has truncated entries, so that `entryBytes` omits the payloads.
+    package var isCut = false
   }
 
   /// The segments of the log, in index order.
@@ -60,10 +62,12 @@ extension Node {
     return StorageStatus(
       segments: segments.enumerated().map { i, segment in
         let next = i + 1 < segments.count ? segments[i + 1].firstIndex : engine.lastIndex + 1
-        return StorageStatus.Segment(
+        var result = StorageStatus.Segment(
           firstIndex: segment.firstIndex, lastIndex: next - 1,
           bytes: segment.seal?.size ?? segment.capacity,
           isSealed: segment.seal != nil, entryBytes: engine.entryBytes(of: segment))
+        result.isCut = segment.end?.isTruncated(from: segment.firstIndex) ?? false
+        return result
       },
       bytes: engine.diskBytes, syncs: engine.syncCount, paddingBytes: engine.paddingBytes,
       repackedBytes: engine.repackedBytes,

@@ -22,6 +22,8 @@ final class RetentionEnforcer: @unchecked Sendable {
   private var mark: (index: LogIndex, time: Duration)?
   /// The sizes of the applied batches at the start of the log; see `measure`.
   private var batches: [(indices: Range<LogIndex>, bytes: Int)] = []
+  /// For each segment that has been cut, the size of its batches before `next`.
+  private var cutSizes: [Range<LogIndex>: (next: LogIndex, bytes: Int)] = [:]
   private var isMeasuring = false
   private let host: any NodeHost
   private let directory: any StorageDirectory
@@ -109,11 +111,21 @@ final class RetentionEnforcer: @unchecked Sendable {
   /// Returns the units that a limit in bytes can trim, with lower bounds on their sizes.
   ///
   /// They are segments, unless a member has too little space for one of that size. The oldest is then
-  /// divided into its batches, which are measured in the background.
+  /// divided into its batches, which are measured in the background. So are those of a segment that
+  /// a crash or a truncation has cut, because its statistics include entries that it no longer has.
   private func measure(_ member: OpenMember) -> [(indices: Range<LogIndex>, bytes: Int)] {
     let retained = member.node.storage.segments.drop { $0.lastIndex < state.startIndex }
-    let segments = retained.map {
-      (indices: $0.firstIndex..<max($0.firstIndex, $0.lastIndex + 1), bytes: $0.entryBytes)
+    cutSizes = cutSizes.filter { $0.key.upperBound > state.startIndex }
+    let segments = retained.map { segment in
+      let indices = segment.firstIndex..<max(segment.firstIndex, segment.lastIndex + 1)
+      let (next, bytes) = cutSizes[indices] ?? (indices.lowerBound, 0)
+      if segment.isCut {
+        measureBatches(next..<indices.upperBound, of: member) { [self] sizes in
+          let end = sizes.last?.indices.upperBound ?? indices.upperBound
+          cutSizes[indices] = (end, sizes.reduce(bytes) { $0 + $1.bytes })
+        }
+      }
+      return (indices: indices, bytes: max(bytes, segment.entryBytes))
     }
     let step = member.node.status.peers.reduce(member.node.budget.report.stepBytes) {
       min($0, $1.stepBytes)
@@ -122,15 +134,27 @@ final class RetentionEnforcer: @unchecked Sendable {
     guard state.policy.bytes != nil, let oldest = retained.first, oldest.bytes / 2 > step
     else { return segments }
     let next = batches.last?.indices.upperBound ?? state.startIndex
-    if !isMeasuring, case let last = min(oldest.lastIndex, member.node.applied), next <= last {
-      isMeasuring = true
-      host.execute(on: .reader) { [self, seek = member.node.timeSeek] in
-        let sizes = (try? seek.batchSizes(in: next..<last + 1, in: directory)) ?? []
-        host.execute { [self] in (batches, isMeasuring) = (batches + sizes, false) }
-      }
-    }
+    let end = max(next, min(oldest.lastIndex, member.node.applied) + 1)
+    measureBatches(next..<end, of: member) { [self] in batches += $0 }
     return Array(batches.prefix { $0.indices.upperBound <= oldest.lastIndex + 1 })
       + segments.dropFirst()
+  }
+
+  /// Reads the sizes of the first batches in `range` once it is applied, one range at a time.
+  private func measureBatches(
+    _ range: Range<LogIndex>, of member: OpenMember,
+    then: @escaping @Sendable ([(indices: Range<LogIndex>, bytes: Int)]) -> Void
+  ) {
+    guard state.policy.bytes != nil, !isMeasuring, range.last ?? .max <= member.node.applied
+    else { return }
+    isMeasuring = true
+    host.execute(on: .reader) { [self, seek = member.node.timeSeek] in
+      let sizes = (try? seek.batchSizes(in: range, in: directory)) ?? []
+      host.execute { [self] in
+        isMeasuring = false
+        then(sizes)
+      }
+    }
   }
 
   private func propose(_ command: RetentionCommand?, in term: Term) {
