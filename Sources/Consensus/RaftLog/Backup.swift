@@ -59,7 +59,7 @@ extension ClusterNode {
     let index = try await request("backUp") { (runtime) throws(ReplicatedLogError) in
       try await runtime.appliedState(.linearizable).index
     }
-    return try await archive.offload { [path = configuration.directory] in
+    return try await archive.offload { [path = absolutePath] in
       let job = BackupJob(
         try POSIXDirectory(path: path), to: $0, retention: retention, progress: progress)
       job.committed = index

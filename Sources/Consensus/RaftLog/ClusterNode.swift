@@ -26,6 +26,7 @@ public class ClusterNode: Service, @unchecked Sendable {
     var isStopRequested = false
     var isInterrupted = false
     var lock: (any DirectoryLock)?
+    var absolutePath: String?
   }
 
   /// The configuration with which the node was created.
@@ -57,6 +58,11 @@ public class ClusterNode: Service, @unchecked Sendable {
   /// Use it to decide whether to propose a command. It must not influence how a command is applied.
   package final var stateBytesMax: Int? {
     runtime.load()?.stateBytesMax ?? configuration.options.stateBytesMax
+  }
+
+  /// The data directory, even if the process has changed its working directory since the start.
+  final var absolutePath: String {
+    lifecycle.withLock { $0.absolutePath } ?? configuration.directory
   }
 
   // MARK: Lifecycle
@@ -146,6 +152,7 @@ public class ClusterNode: Service, @unchecked Sendable {
       let directory = try custom ?? POSIXDirectory(path: options.path, create: true)
       lifecycle.lock = try LogOpener.lock(
         directory, options: options.node.engine, isMember: true, seed: .random(in: 0 ... .max))
+      lifecycle.absolutePath = POSIXDirectory.absolutePath(options.path)
       let host = try makeHost()
       if let queue = host.messageQueue { options.queueMessages(in: queue) }
       let prepared = NodeHandle(

@@ -12,14 +12,15 @@ public struct DirectoryArchiveStore: ArchiveStore {
 
   /// The path of the directory.
   public let location: String
+  private let root: String
 
   /// Creates a store without accessing it. The first `put` creates the directory, with mode 0700.
-  public init(path: String) { location = path }
+  public init(path: String) { (location, root) = (path, POSIXDirectory.absolutePath(path)) }
 
   /// Writes, syncs and renames a file, then syncs its directory.
   public func put(_ name: String, size: Int, chunks: () throws -> Bytes?) throws {
     let (path, name) = split(name)
-    try POSIXDirectory.makeDirectories(location, isPrivate: true)
+    try POSIXDirectory.makeDirectories(root, isPrivate: true)
     let directory = try POSIXDirectory(path: path, create: true)
     let temporary = "\(name).\(Hex.string(UInt64.random(in: 0 ... .max)))\(Self.partialSuffix)"
     let file = try directory.open(temporary, .create)
@@ -50,10 +51,10 @@ public struct DirectoryArchiveStore: ArchiveStore {
 
   /// Lists the files of each cluster or log. A directory that does not exist is empty.
   public func list(_ visit: (String, Int) throws -> Void) throws {
-    for group in try ifExists({ try POSIXDirectory(path: location).list() }) ?? []
+    for group in try ifExists({ try POSIXDirectory(path: root).list() }) ?? []
     where !group.isRegular && ArchiveHistory.isDirectory(group.name) {
       var result = Result<Void, any Error>.success(())
-      let directory = try POSIXDirectory(path: "\(location)/\(group.name)")
+      let directory = try POSIXDirectory(path: "\(root)/\(group.name)")
       // A backup reuses listed objects, whose writer may have died before its sync.
       try directory.syncUnlessReadOnly()
       try directory.forEachFile { file in
@@ -72,8 +73,8 @@ public struct DirectoryArchiveStore: ArchiveStore {
   }
 
   private func split(_ name: String) -> (path: String, name: String) {
-    guard let slash = name.lastIndex(of: "/") else { return (location, name) }
-    return ("\(location)/\(name[..<slash])", String(name[slash...].dropFirst()))
+    guard let slash = name.lastIndex(of: "/") else { return (root, name) }
+    return ("\(root)/\(name[..<slash])", String(name[slash...].dropFirst()))
   }
 
   private func ifExists<Value>(_ body: () throws -> Value) throws -> Value? {

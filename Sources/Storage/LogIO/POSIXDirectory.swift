@@ -203,6 +203,15 @@ public final class POSIXDirectory: StorageDirectory {
     }
   }
 
+  /// Returns a path that keeps its meaning if the process changes its working directory.
+  package static func absolutePath(_ path: String) -> String {
+    guard !path.isEmpty, !path.hasPrefix("/"), let current = unsafe getcwd(nil, 0) else {
+      return path
+    }
+    defer { unsafe free(current) }
+    return unsafe FilePath(platformString: current).pushing(FilePath(path)).string
+  }
+
   /// Creates `path` like `mkdir -p` and syncs the parent of each new directory. With `isPrivate`,
   /// only the owner can access a new directory at `path`.
   package static func makeDirectories(_ path: String, isPrivate: Bool = false) throws(StorageError)

@@ -222,6 +222,21 @@ import Testing
     #expect(try await restored.withRunning { try await restored.perform(1) } == 8)
   }
 
+  @Test func relativePathsOutliveAChangeOfTheWorkingDirectory() async {
+    await #expect(processExitsWith: .success) {
+      let (first, second) = (TemporaryDirectory(), TemporaryDirectory())
+      defer { withExtendedLifetime((first, second)) {} }
+      #expect(FileManager.default.changeCurrentDirectoryPath(first.path))
+      let (node, archive) = (Sum.node(.forTests("log")), try Archive(url: "archive"))
+      try await node.withRunning {
+        _ = try await node.perform(7)
+        #expect(FileManager.default.changeCurrentDirectoryPath(second.path))
+        try await node.backUp(to: archive)
+      }
+      try await Archive(url: "\(first.path)/archive").verify()
+    }
+  }
+
   @Test(arguments: [1, 70]) func trimmedLogKeepsItsHistory(opens: Int) async throws {
     let archive = try Archive(url: location)
     for count in [0, 1, opens, 0] {

@@ -79,10 +79,8 @@ final class SystemPlatform: HostPlatform {
 extension HostConfiguration {
   /// Groups open their files by path, and the process may change its working directory.
   var withAbsolutePath: HostConfiguration {
-    guard !directory.isEmpty else { return self }
     var result = self
-    result.directory =
-      FilePath(FileManager.default.currentDirectoryPath).pushing(FilePath(directory)).string
+    result.directory = POSIXDirectory.absolutePath(directory)
     return result
   }
 }
