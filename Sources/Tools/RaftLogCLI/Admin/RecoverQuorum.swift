@@ -209,7 +209,7 @@ struct RecoverQuorum: RaftlogCommand {
     if let loss = recovery.retainedLoss {
       let reason =
         recovery.boundary == recovery.survivor.log.boundary
-        ? "the node has compacted them, and lacks the later entries that moved or deleted them"
+        ? "the node has compacted them, and may lack the later entries that moved or deleted them"
         : recovery.survivor.incompleteRetainedRange != nil
           ? "the node has yet to receive some of them; prefer a node that has caught up"
           : "the last of them is unreadable; to keep the others, start the cluster and release only "
