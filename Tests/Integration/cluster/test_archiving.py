@@ -119,6 +119,13 @@ def test_archive_inside_the_data_directory_is_rejected(data, archive):
     assert "is part of the data directory" in " ".join(error.split())
 
 
+def test_another_data_directory_is_not_an_archive():
+    for log in ("one", "other"):
+        raftlog("append", "--data", log, input="a\n")
+    error = raftlog("backup", "--data=one", "--to=other", status=Exit.USAGE).stderr
+    assert "is part of the data directory other" in " ".join(error.split())
+
+
 @pytest.mark.extended
 @pytest.mark.linux
 @pytest.mark.long
