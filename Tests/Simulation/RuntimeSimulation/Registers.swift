@@ -67,6 +67,9 @@ final class RegisterDatabase: PersistentStateMachine {
   private struct Contents: Codable {
     var registers = Registers()
     var checkpoint: [Int: [UInt8]] = [:]
+    var isRestored = false
+
+    enum CodingKeys: CodingKey { case registers, checkpoint }
   }
 
   /// The contents after each of the most recent transactions.
@@ -74,6 +77,8 @@ final class RegisterDatabase: PersistentStateMachine {
   private var contents: Contents { versions.withLock { $0.last! } }
 
   var registers: Registers { contents.registers }
+  /// Whether the last transaction restored a snapshot.
+  var isRestored: Bool { contents.isRestored }
 
   init(origin: Int) {
     var contents = Contents()
@@ -84,7 +89,11 @@ final class RegisterDatabase: PersistentStateMachine {
   /// Undoes up to `count` transactions, as a power failure would.
   func rollBack(_ count: Int) { versions.withLock { $0.removeLast(min(count, $0.count - 1)) } }
 
-  private func commit(_ contents: Contents) { versions.withLock { $0 = $0.suffix(3) + [contents] } }
+  private func commit(_ contents: Contents, isRestored: Bool = false) {
+    var contents = contents
+    contents.isRestored = isRestored
+    versions.withLock { $0 = $0.suffix(3) + [contents] }
+  }
 
   static func freesSpace(_ command: [Int]) -> Bool { Registers.freesSpace(command) }
 
@@ -125,6 +134,6 @@ final class RegisterDatabase: PersistentStateMachine {
   func digest() -> StateDigest { registers.digest() }
 
   func restore(from reader: inout StateReader) throws {
-    commit(try LogCodec.json(Contents.self).decode(reader.readAll()))
+    commit(try LogCodec.json(Contents.self).decode(reader.readAll()), isRestored: true)
   }
 }

@@ -72,6 +72,16 @@ where Machine.Command == [Int], Machine.Output == Int {
   /// Deletes the database of a node whose directory is new.
   func deleteDatabase(of node: NodeID) { origin.databases[node] = nil }
 
+  /// Applies the remedy of the backup guide, if the node has refused a database that a crash left just
+  /// as the snapshot of the old cluster had filled it. The old cluster's own database looks the same.
+  func deleteRestoredDatabase(of node: NodeID, after error: any Error) -> Bool {
+    guard (error as? NodeError)?.code == .foreignDatabase,
+      origin.databases[node]?.isRestored == true
+    else { return false }
+    deleteDatabase(of: node)
+    return true
+  }
+
   func excuses(_ error: any Error, of node: NodeID) -> Bool { programs.excuses(error, of: node) }
 
   func checkIdleCluster(_ cluster: RuntimeCluster<Self>) throws {

@@ -131,6 +131,11 @@ where Machine.Command == [Int], Machine.Output == Int {
     SimulatedTasks(in: oracle.world).start { [self, events = host.events] in
       for await case .failed(let group, let error) in events {
         counts[GroupExplorer.Event.failure] += 1
+        if let imported = groups[group], imported.importedCount > 0,
+          imported.workload.deleteRestoredDatabase(of: defaults.id, after: error)
+        {
+          continue
+        }
         if !faultyHosts.contains(defaults.id) {
           oracle.recordViolation("\(group) failed on host \(defaults.id): \(error)")
         }
