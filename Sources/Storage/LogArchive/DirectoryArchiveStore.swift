@@ -21,6 +21,10 @@ public struct DirectoryArchiveStore: ArchiveStore {
   public func put(_ name: String, size: Int, chunks: () throws -> Bytes?) throws {
     let (path, name) = split(name)
     try POSIXDirectory.makeDirectories(root, isPrivate: true)
+    if (try? POSIXDirectory(path: root).open(ManifestHeader.names[0], .read)) != nil {
+      throw ArchiveError(
+        .invalidLocation, "\(location) is a data directory; keep the archive on other storage")
+    }
     let directory = try POSIXDirectory(path: path, create: true)
     let temporary = "\(name).\(Hex.string(UInt64.random(in: 0 ... .max)))\(Self.partialSuffix)"
     let file = try directory.open(temporary, .create)

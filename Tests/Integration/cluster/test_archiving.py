@@ -123,7 +123,7 @@ def test_another_data_directory_is_not_an_archive():
     for log in ("one", "other"):
         raftlog("append", "--data", log, input="a\n")
     error = raftlog("backup", "--data=one", "--to=other", status=Exit.USAGE).stderr
-    assert "is part of the data directory other" in " ".join(error.split())
+    assert "other is a data directory" in " ".join(error.split())
 
 
 @pytest.mark.extended

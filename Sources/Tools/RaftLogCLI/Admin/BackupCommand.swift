@@ -142,7 +142,7 @@ func warnIfOwnedByRoot(_ path: String) {
 }
 
 extension Archive {
-  /// Creates an archive, unless it would share a data directory.
+  /// Creates an archive, unless it would be lost together with a data directory.
   init(url: String, outside dataDirectory: String) throws(ArchiveError) {
     try self.init(url: url)
     if let name = url.split(separator: "/").last, ArchiveHistory("\(name).0") != nil {
@@ -151,20 +151,18 @@ extension Archive {
     }
     guard store is DirectoryArchiveStore else { return }
     // Resolving links accesses the archive's file system, which must not keep a node from starting.
-    let holder = Mutex<String?>(nil)
+    let isInside = Atomic(false)
     let done = DispatchSemaphore(value: 0)
     _ = BlockingThread.start { [path = store.location] in
-      let hasLog = FileManager.default.fileExists(atPath: "\(path)/\(ManifestHeader.names[0])")
-      let directory = isPath(path, within: dataDirectory) ? dataDirectory : hasLog ? path : nil
-      holder.withLock { $0 = directory }
+      isInside.store(isPath(path, within: dataDirectory), ordering: .releasing)
       done.signal()
     }
-    guard done.wait(timeout: .now() + 1) == .success, let directory = holder.withLock({ $0 }) else {
+    guard done.wait(timeout: .now() + 1) == .success, isInside.load(ordering: .acquiring) else {
       return
     }
     throw ArchiveError(
       .invalidLocation,
-      "\(store.location) is part of the data directory \(directory); keep the archive on "
+      "\(store.location) is part of the data directory \(dataDirectory); keep the archive on "
         + "other storage")
   }
 }
