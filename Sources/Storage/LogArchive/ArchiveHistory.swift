@@ -42,6 +42,7 @@ public struct ArchiveHistory: Hashable, Sendable, LosslessStringConvertible {
   }
 
   static func isOldDirectory(_ name: some StringProtocol) -> Bool {
-    UID(String(name.prefix { $0 != "." })) != nil
+    // The directory of a hosted group has an @, and its name can begin with an ID.
+    UID(String(name.prefix { $0 != "." })) != nil && !name.contains("@")
   }
 }
