@@ -143,6 +143,8 @@ extension StorageError: CustomStringConvertible {
         "; not a regular file: move it so that the log can create its lock file"
       } else if wasDeletedByWriter {
         "; a concurrent trim, truncation or rewrite has deleted it, so read again"
+      } else if operation == .sync, isNotFound {
+        "; the file was deleted, replaced or overwritten while the log was using it"
       } else if isSpaceReserved {
         "; the free space is kept for the next snapshot, so save it and trim the log, or add space"
       } else if isOutOfInodes {
