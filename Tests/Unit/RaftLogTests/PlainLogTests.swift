@@ -138,8 +138,14 @@ import Testing
       try await cluster[1].append(33)
       let faults = try await cluster[1].scrub().corruptFiles
       #expect(faults.count == 1 && faults[0].contains("retains entries"))
-      let skip = await requestError { for try await _ in cluster[1].follow() { break } }
-      #expect(skip?.code == .storage)
+      for start in [ReadPosition.earliest, .time(.epoch)] {
+        let error = await requestError {
+          for try await _ in cluster[1].follow(from: start) { break }
+        }
+        #expect(error?.code == .storage)
+      }
+      try await cluster[1].setRetention(age: .seconds(3600))
+      try await cluster.sleep(for: .seconds(1))
       try cluster.join(2)
       let error = await requestError { try await cluster[1].add(2, at: cluster.address(of: 2)) }
       #expect(error?.message.contains("lacks retained entries") == true)

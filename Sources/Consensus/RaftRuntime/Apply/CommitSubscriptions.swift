@@ -88,7 +88,8 @@ final class CommitSubscriptions: @unchecked Sendable {
     guard let seek = context.stage.member?.node.timeSeek else { return reply.fail(.stopped) }
     guard !isReaderStalled else { return reply.fail(.readerStalled) }
     seeking.append(reply)
-    host.execute(on: .reader) { [io] in reply.succeed(seek.startIndex(for: time, in: io.directory))
+    host.execute(on: .reader) { [io] in
+      reply.succeed(seek.startIndex(for: time, from: 0, in: io.directory))
     }
   }
 

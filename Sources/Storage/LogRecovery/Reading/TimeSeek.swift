@@ -41,12 +41,13 @@ package struct TimeSeek: Sendable {
   ///
   /// - Parameters:
   ///   - time: The time to find.
-  ///   - index: The entries before this index count as earlier.
+  ///   - index: The entries before this index count as earlier. If the search passes no entry, this
+  ///     is the result even if it precedes the log, because the missing entries may be recent.
   ///   - directory: The directory of the segments.
   package func startIndex(
-    for time: LogTime, from index: LogIndex = 0, in directory: any StorageDirectory
+    for time: LogTime, from index: LogIndex? = nil, in directory: any StorageDirectory
   ) -> LogIndex {
-    var start = max(firstIndex, index)
+    var start = max(firstIndex, index ?? 0)
     for segment in segments where segment.lastIndex >= start {
       if segment.statistics.latestTime < time {
         start = segment.lastIndex + 1
@@ -54,7 +55,7 @@ package struct TimeSeek: Sendable {
         break
       }
     }
-    return start
+    return start > firstIndex ? start : index ?? start
   }
 
   /// Returns the batches that end in `range`, which lies in one segment, up to the first damage.
