@@ -56,14 +56,30 @@ extension ClusterNode {
     to archive: Archive, retention: Duration? = nil,
     progress: @escaping @Sendable (Double) -> Void = { _ in }
   ) async throws -> Backup {
-    let index = try await request("backUp") { (runtime) throws(ReplicatedLogError) in
-      try await runtime.appliedState(.linearizable).index
+    var confirmed = try await confirmCommit()
+    while true {
+      do {
+        return try await archive.offload { [confirmed, path = absolutePath] in
+          let job = BackupJob(
+            try POSIXDirectory(path: path), to: $0, retention: retention, progress: progress)
+          (job.committed, job.epochs, job.group) = (
+            confirmed.index, confirmed.epochs, confirmed.group
+          )
+          return try job.run()
+        }
+      } catch let error as ArchiveError where error.code == .foreign {
+        // After an election, the directory has an epoch that the cluster has yet to confirm.
+        let previous = exchange(&confirmed, with: try await confirmCommit())
+        if previous.epochs == confirmed.epochs { throw error }
+      }
     }
-    return try await archive.offload { [path = absolutePath] in
-      let job = BackupJob(
-        try POSIXDirectory(path: path), to: $0, retention: retention, progress: progress)
-      job.committed = index
-      return try job.run()
+  }
+
+  private func confirmCommit() async throws -> (index: LogIndex, epochs: EpochHistory, group: UID) {
+    try await request("backUp") { (runtime) throws(ReplicatedLogError) in
+      let index = try await runtime.appliedState(.linearizable).index
+      guard let storage = try await runtime.storage() else { throw .stopped }
+      return (index, storage.epochs, storage.group)
     }
   }
 }

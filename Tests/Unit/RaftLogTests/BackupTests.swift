@@ -222,6 +222,27 @@ import Testing
     #expect(try await restored.withRunning { try await restored.perform(1) } == 8)
   }
 
+  @Test(arguments: [false, true]) func nodeRefusesToBackUpAnotherLogAtItsPath(isCopy: Bool)
+    async throws
+  {
+    let (files, archive) = (FileManager.default, try Archive(url: location))
+    func run(in path: String, commands: Int) async throws {
+      let node = Sum.node(.forTests(path))
+      try await node.withRunning { for _ in 0..<commands { _ = try await node.perform(1) } }
+    }
+    try await run(in: dataDirectory, commands: 1)
+    if isCopy { try files.copyItem(atPath: dataDirectory, toPath: newDirectory) }
+    try await run(in: newDirectory, commands: 10)
+    let node = Sum.node(.forTests(dataDirectory))
+    try await node.withRunning {
+      _ = try await node.perform(7)
+      try files.moveItem(atPath: dataDirectory, toPath: "\(scratch.path)/moved")
+      try files.moveItem(atPath: newDirectory, toPath: dataDirectory)
+      let error = await #expect(throws: ArchiveError.self) { try await node.backUp(to: archive) }
+      #expect(error?.code == .foreign)
+    }
+  }
+
   @Test func relativePathsOutliveAChangeOfTheWorkingDirectory() async {
     await #expect(processExitsWith: .success) {
       let (first, second) = (TemporaryDirectory(), TemporaryDirectory())
