@@ -56,7 +56,7 @@ extension ClusterNode {
     to archive: Archive, retention: Duration? = nil,
     progress: @escaping @Sendable (Double) -> Void = { _ in }
   ) async throws -> Backup {
-    var confirmed = try await confirmCommit()
+    var (confirmed, retries) = (try await confirmCommit(), 3)
     while true {
       do {
         return try await archive.offload { [confirmed, path = absolutePath] in
@@ -67,7 +67,8 @@ extension ClusterNode {
           )
           return try job.run()
         }
-      } catch let error as ArchiveError where error.code == .foreign {
+      } catch let error as ArchiveError where error.code == .foreign && retries > 0 {
+        retries -= 1
         // After an election, the directory has an epoch that the cluster has yet to confirm.
         let previous = exchange(&confirmed, with: try await confirmCommit())
         if previous.epochs == confirmed.epochs { throw error }
