@@ -171,6 +171,32 @@ import Testing
     }
   }
 
+  /// Recovering the quorum would discard the entries after the corrupt one.
+  @Test func clusterWithoutAnIntactCopyOfAnEntryRejectsAppends() async throws {
+    try await cluster.run {
+      try await append(1...2)
+      try await append(123_456_789...123_456_789)
+      try await append(3...5)
+      try await cluster.sleep(for: .seconds(1))
+      for id in cluster.nodes { cluster.kill(id) }
+      for id in cluster.nodes {
+        let disk = cluster[diskOf: id]
+        for name in try disk.list().map(\.name) where name.hasSuffix(".wal") {
+          let file = try disk.open(name, .update)
+          guard let range = try file.read(file.size(), at: 0).array.firstRange(of: "123456789".utf8)
+          else { continue }
+          try file.write([0x30], at: range.lowerBound)
+        }
+        try cluster.restart(id)
+      }
+      try await cluster.sleep(for: .seconds(20))
+      for id in cluster.nodes {
+        let error = await requestError { try await cluster[id].append(6) }
+        #expect(error?.code == .notLeader && error?.unreadiness == .awaitingRepair)
+      }
+    }
+  }
+
   @Test func lastIndexSurvivesTrimsAndSnapshots() async throws {
     try await cluster.run {
       let last = try await append(1...30)[29]

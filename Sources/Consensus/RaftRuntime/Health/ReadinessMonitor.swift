@@ -80,6 +80,7 @@ final class ReadinessMonitor: @unchecked Sendable {
   /// Whether a new write would wait behind work that does not advance.
   var areWritesStalled: Bool {
     writer.stalledFor > stallLimit || isStateMachineStalled || isCommitStalled
+      || outage?.readiness.reason == .awaitingRepair
   }
 
   /// The limit is higher than for a lane, because a commit can depend on a disk job with several
