@@ -522,6 +522,19 @@ import Testing
     }
   }
 
+  @Test func groupThatSleepsRightAfterADiskStallAcceptsWrites() async throws {
+    try await withHosts(1, members: [1]) { hosts in
+      let log = try await hosts[1].group("a")!
+      for step: UInt64 in 0..<30 {
+        let end = hosts.world.now + 8_000_000_000 + step * 50_000_000
+        hosts.platform(of: 1).stalls["a"] = [.writer: end]
+        _ = try? await log.append([2])
+        try await hosts.sleep(for: .seconds(10))
+        try await log.append([3])
+      }
+    }
+  }
+
   @Test func sleepKeepsTheEvidenceOfARollback() async throws {
     try await withHosts { hosts in
       let (leader, victim) = (leader(hosts), leader(hosts) % 3 + 1)

@@ -59,6 +59,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   private var haltReason = HaltReason.closed
   /// The live data at the last `SharedHost.grant`.
   private var grantedLiveBytes = 0
+  /// Whether `watchReadiness` has found a stall, and must run again to see it end.
+  private var rejectsRequests = false
   /// Called once when the node has stopped, with nil after a clean shutdown.
   private let onStop: @Sendable ((any Error)?) -> Void
 
@@ -180,10 +182,10 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     }
   }
 
-  /// Whether a request waits for a leader or a timeout.
+  /// Whether a request waits for a leader or a timeout, or would be rejected without waking the node.
   var hasRequests: Bool {
     proposals.hasPendingProposals || !retries.isEmpty || subscriptions.hasDeadlines
-      || monitor.isStateMachineStalled || monitor.isReaderStalled || isStopping
+      || rejectsRequests || isStopping
   }
 
   private func requestGrant(for member: OpenMember, from host: any SharedHost)
@@ -270,6 +272,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     guard updateReadiness() != nil, let member = stage.member else { return }
     let outage = monitor.outage
     if let outage { member.applyScheduler.expireWaitersForMissingEntries(since: outage.cutoff) }
+    rejectsRequests = monitor.areWritesStalled || monitor.isReaderStalled
     waiters.update(isLaneBlocked: monitor.isStateMachineStalled)
     subscriptions.failRequests(in: outage, isReaderStalled: monitor.isReaderStalled)
     proposals.update(outage, areWritesStalled: monitor.areWritesStalled, context: self)
