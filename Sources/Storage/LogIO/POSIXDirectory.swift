@@ -203,13 +203,14 @@ public final class POSIXDirectory: StorageDirectory {
     }
   }
 
-  /// Returns a path that keeps its meaning if the process changes its working directory.
+  /// Returns a path that keeps its meaning if the process changes its working directory, or `path`
+  /// if no string leads to that directory.
   package static func absolutePath(_ path: String) -> String {
-    guard !path.isEmpty, !path.hasPrefix("/"), let current = unsafe getcwd(nil, 0) else {
-      return path
-    }
+    let current = unsafe getcwd(nil, 0)
     defer { unsafe free(current) }
-    return unsafe FilePath(platformString: current).pushing(FilePath(path)).string
+    let base = unsafe current.flatMap { unsafe String(validatingCString: $0) } ?? ""
+    let isUsable = unsafe !path.isEmpty && access(base, X_OK) == 0
+    return FilePath(isUsable ? base : "").pushing(FilePath(path)).string
   }
 
   /// Creates `path` like `mkdir -p` and syncs the parent of each new directory. With `isPrivate`,

@@ -119,6 +119,16 @@ def test_archive_inside_the_data_directory_is_rejected(data, archive):
     assert "is part of the data directory" in " ".join(error.split())
 
 
+@pytest.mark.linux
+def test_relative_archive_is_in_a_working_directory_whose_name_is_not_utf8(monkeypatch):
+    os.mkdir(b"caf\xe9")
+    os.chmod(b"caf\xe9", 0o777)
+    monkeypatch.chdir(os.fsdecode(b"caf\xe9"))
+    raftlog("append", "--data", "log", input="a\n")
+    raftlog("backup", "--data=log", "--to=archive")
+    assert os.listdir("archive")
+
+
 def test_another_data_directory_is_not_an_archive():
     for log in ("one", "other"):
         raftlog("append", "--data", log, input="a\n")
