@@ -242,7 +242,24 @@ public final class POSIXDirectory: StorageDirectory {
   public func lock() throws(StorageError) -> any DirectoryLock {
     let lock = POSIXLock()
     try lockDirectory(for: lock)
-    if isLockedByHost { throw StorageError(.lock, path: path, errno: .wouldBlock) }
+    try requireNoRunningHost()
+    try lockFile(for: lock)
+    return lock
+  }
+
+  /// Locks the `LOCK` file for the host that owns this directory, and keeps no descriptor open.
+  ///
+  /// This excludes a writer that reaches the directory through a link or a mount, and so cannot see
+  /// the host's lock.
+  package func lockAsGroup() throws(StorageError) -> any DirectoryLock {
+    let lock = POSIXLock()
+    try lockDirectory(for: lock)
+    try lockFile(for: lock)
+    lock.replaceDescriptorsWithMapping()
+    return lock
+  }
+
+  private func lockFile(for lock: POSIXLock) throws(StorageError) {
     let fullPath = "\(path)/\(POSIXLock.name)"
     let file = try retrying(.lock, fullPath) {
       unsafe openat(
@@ -252,24 +269,35 @@ public final class POSIXDirectory: StorageDirectory {
     try requireRegular(file, .lock, fullPath)
     passToOwner(file)
     guard raftlog_try_lock(file) == 0 else { throw Self.lockFailure(fullPath) }
-    return lock
   }
 
   /// Excludes writers without appearing as one, because readers trust a writer to finish a torn tail.
   package func lockOutWriters() throws(StorageError) -> any DirectoryLock {
     let directoryLock = POSIXLock()
     guard try lockDirectory(for: directoryLock) else { return try lock() }
-    if isLockedByHost { throw StorageError(.lock, path: path, errno: .wouldBlock) }
+    if isLocked(POSIXLock.name) { throw StorageError(.lock, path: path, errno: .wouldBlock) }
+    try requireNoRunningHost()
     return directoryLock
   }
 
   /// The file that marks the directory of a host of many groups.
   package static let hostFileName = "HOST"
 
-  /// Whether this is a group of a running host. Its lock covers all groups, which need no descriptor.
-  private var isLockedByHost: Bool {
+  private var isInHost: Bool {
     unsafe faccessat(descriptor, "../\(Self.hostFileName)", F_OK, 0) == 0
-      && isLocked("../\(POSIXLock.name)")
+  }
+
+  /// Whether this is a group of a running host, whose lock covers all groups.
+  private var isLockedByHost: Bool { isInHost && isLocked("../\(POSIXLock.name)") }
+
+  /// Throws if this is a group of a running host, even if the `LOCK` files have been deleted.
+  private func requireNoRunningHost() throws(StorageError) {
+    guard isInHost else { return }
+    let host = unsafe openat(descriptor, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    defer { if host >= 0 { _ = close(host) } }
+    if isLockedByHost || flock(host, LOCK_SH | LOCK_NB) != 0 && lastError() == .wouldBlock {
+      throw StorageError(.lock, path: path, errno: .wouldBlock)
+    }
   }
 
   /// Throws if anyone but the host at `hostPath` has locked this group.
@@ -339,11 +367,21 @@ public final class POSIXDirectory: StorageDirectory {
 private final class POSIXLock: DirectoryLock, @unchecked Sendable {
   static let name = "LOCK"
   private var descriptors: [Int32] = []
+  /// The address of a mapping of the locked file.
+  private var mapping: Int?
 
   /// Takes ownership of `descriptor`, which is closed when the lock is released.
   func adopt(_ descriptor: Int32) { descriptors.append(descriptor) }
 
+  /// Closes all descriptors. On Linux, a mapping keeps the last one's open file description and lock.
+  func replaceDescriptorsWithMapping() {
+    let address = unsafe Int(bitPattern: mmap(nil, 1, PROT_NONE, MAP_SHARED, descriptors.last!, 0))
+    release()
+    mapping = address == -1 ? nil : address
+  }
+
   func release() {
+    if let address = mapping.take() { _ = unsafe munmap(.init(bitPattern: address), 1) }
     for descriptor in descriptors { _ = close(descriptor) }
     descriptors = []
   }

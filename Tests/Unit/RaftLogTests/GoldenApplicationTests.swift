@@ -136,6 +136,30 @@ import Testing
     }
   }
 
+  #if os(Linux)
+    @Test(arguments: [false, true]) func runningGroupExcludesWriters(isLinked: Bool) async throws {
+      let (files, path) = (FileManager.default, try copy("host"))
+      let name = try #require(
+        files.contentsOfDirectory(atPath: path).first { $0.hasPrefix("old@") })
+      if isLinked {
+        try files.moveItem(atPath: "\(path)/\(name)", toPath: "\(scratch.path)/moved")
+        try files.createSymbolicLink(
+          atPath: "\(path)/\(name)", withDestinationPath: "\(scratch.path)/moved")
+      }
+      let (host, group) = try await (host(at: path), POSIXDirectory(path: "\(path)/\(name)"))
+      try await host.withRunning {
+        #expect(try await host.group("old")?.perform(1000) == 1011)
+        for lock in isLinked ? [] : ["LOCK", "\(name)/LOCK"] {
+          try FileManager.default.removeItem(atPath: "\(path)/\(lock)")
+        }
+        let writer = #expect(throws: StorageError.self) { try group.lock() }
+        let tool = #expect(throws: StorageError.self) { try group.lockOutWriters() }
+        #expect(writer?.isLocked == true && tool?.isLocked == true)
+      }
+      try group.lock().release()
+    }
+  #endif
+
   @Test(.enabled(if: outputPath != nil)) func writeGoldenHost() async throws {
     let path = "\(scratch.path)/host"
     let first = try await host(at: path, snapshotEntries: 1)

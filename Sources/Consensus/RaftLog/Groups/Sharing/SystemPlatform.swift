@@ -93,7 +93,7 @@ extension Worker: PoolThread {
   package func exit() { stop() }
 }
 
-/// A directory that is open only while one of its files is. The host's lock covers it.
+/// A directory that is open only while one of its files is.
 private final class GroupFiles: StorageDirectory, DirectoryLock {
   private struct Cache { weak var directory: POSIXDirectory? }
 
@@ -118,7 +118,10 @@ private final class GroupFiles: StorageDirectory, DirectoryLock {
   func makeDirectory(_ name: String) throws(StorageError) { try base().makeDirectory(name) }
   func sync(_ subdirectory: String?) throws(StorageError) { try base().sync(subdirectory) }
   var freeBytes: UInt64 { (try? base().freeBytes) ?? .max }
-  func lock() -> any DirectoryLock { self }
+  func lock() throws(StorageError) -> any DirectoryLock {
+    // A group must start on a full disk, where the host's lock has to do.
+    do { return try base().lockAsGroup() } catch  where error.isOutOfSpace { return self }
+  }
   func isLocked() -> Bool { true }
   func release() {}
 }
