@@ -154,6 +154,25 @@ import Testing
     }
   }
 
+  @Test func trimThatHasYetToBeReplayedIsNotReportedAsALoss() async throws {
+    let cluster = try TestCluster(nodes: 1) {
+      ReplicatedLog(codec: .json(Int.self), configuration: $0)
+    }
+    try await cluster.run {
+      for value in 1...40 { try await cluster[1].append(value) }
+      try await cluster[1].takeSnapshot()
+      try await trimAndScrub(cluster)
+      cluster.kill(1)
+      let disk = cluster[diskOf: 1]
+      let newest = try #require(disk.list().map(\.name).filter { $0.hasSuffix(".snap") }.max())
+      try disk.open(newest, .update).write([0xFF, 0xFF], at: 20)
+      try disk.remove("watermark")
+      try cluster.restart(1)
+      var entries = cluster[1].follow().makeAsyncIterator()
+      #expect(try await entries.next()?.index == 32)
+    }
+  }
+
   @Test func nodeThatLacksRetainedEntriesGivesUpLeadership() async throws {
     try await cluster.run {
       try await loseRetainedEntries(in: cluster)

@@ -50,8 +50,9 @@ final class CommitSubscriptions: @unchecked Sendable {
     guard let member = context.stage.member else { return awaitCommit(request) }
     let (first, last) = (member.node.firstIndex, min(request.last, member.applyScheduler.target))
     if index < first, member.node.lacksRetainedEntries {
-      // With `trimmed`, a read from the earliest entry would skip them.
-      guard member.node.isSoleMember, member.node.applied >= member.applyScheduler.target else {
+      // With `trimmed`, a read from the earliest entry would skip them. An entry that has yet to be
+      // applied may release them.
+      guard member.node.isSoleMember, member.node.applied == member.node.lastPosition.index else {
         return reply.fail(.notReplicating)
       }
       let message =
