@@ -10,6 +10,9 @@ public struct DirectoryArchiveStore: ArchiveStore {
   /// The suffix of files that are being written, or whose writer crashed.
   static let partialSuffix = ".partial"
 
+  /// The files that mark the directory of a log or a host, which cannot also be an archive.
+  package static let signsOfData = ManifestHeader.names + [POSIXDirectory.hostFileName]
+
   /// The path of the directory.
   public let location: String
   private let root: String
@@ -21,7 +24,8 @@ public struct DirectoryArchiveStore: ArchiveStore {
   public func put(_ name: String, size: Int, chunks: () throws -> Bytes?) throws {
     let (path, name) = split(name)
     try POSIXDirectory.makeDirectories(root, isPrivate: true)
-    if (try? POSIXDirectory(path: root).open(ManifestHeader.names[0], .read)) != nil {
+    if Self.signsOfData.contains(where: { (try? POSIXDirectory(path: root).open($0, .read)) != nil }
+    ) {
       throw ArchiveError(
         .invalidLocation, "\(location) is a data directory; keep the archive on other storage")
     }

@@ -374,13 +374,17 @@ def test_backup_and_recovery_of_a_group_fail_if_its_host_was_removed(cluster):
     assert "not known to be a member" in raftlog(*recovery, status=Exit.USAGE).stderr
 
 
-def test_host_is_not_mistaken_for_an_old_archive(cluster):
+def test_host_is_not_mistaken_for_an_archive(cluster):
     node = cluster.start(size=1)[1]
     node.stop()
     for name in ("directory", "550e8400-e29b-41d4-a716-446655440000.orders@1"):
         shutil.copytree(node.log.path, f"host/{name}")
     Path("host/HOST").touch()
     assert ".orders@1" in walinspect("ls", "host").stdout
+    raftlog("backup", "--data=host/directory", "--to=host", status=Exit.USAGE)
+    raftlog("backup", "--data=host/directory", "--to=archive")
+    shutil.copytree("archive", "host", dirs_exist_ok=True)
+    assert "both a log and an archive" in walinspect("verify", "host", status=Exit.USAGE).stderr
 
 
 def test_each_quorum_recovery_ends_the_sessions_and_issues_other_ids(cluster):

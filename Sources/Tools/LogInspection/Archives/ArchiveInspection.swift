@@ -13,7 +13,7 @@ struct ArchiveInspection {
     let files = (try? CommandEnvironment.directory(options.path).list()) ?? []
     let history = files.first { !$0.isRegular && ArchiveHistory.isDirectory($0.name) }
     guard history != nil || files.isEmpty && options.path.contains("://") else { return nil }
-    if let history, files.contains(where: { ManifestHeader.names.contains($0.name) }) {
+    if let history, files.contains(where: { DirectoryArchiveStore.signsOfData.contains($0.name) }) {
       throw ArchiveError(
         .invalidLocation,
         "\(options.path) contains both a log and an archive; move \(history.name) and any other "
