@@ -8,6 +8,8 @@ package protocol SharedHost: NodeHost {
   var idleTimeout: Duration? { get }
   /// The lowest version that the group's founders supported, and the hosts that should be members.
   var plan: (foundingVersion: Int?, hosts: [NodeID]) { get }
+  /// An index that an earlier node of this replica has applied since the host started.
+  var appliedIndex: LogIndex { get }
   /// Returns whether packets reach the peer's replica. If that ends, the host reports it.
   func isConnected(to peer: NodeID) -> Bool
   /// Sends a notice, in order with the packets.

@@ -522,6 +522,19 @@ import Testing
     }
   }
 
+  @Test func soleVoterIsNotRestartedOnAnOldCopy() async throws {
+    try await withHosts(1, members: [1]) { hosts in
+      let log = try await hosts[1].group("a")!
+      let old = hosts.platform(of: 1).disks[log.configuration.directory]!.afterProcessCrash()
+      try await log.append([2])
+      hosts.platform(of: 1).disks[log.configuration.directory] = old
+      log.stop()
+      try await hosts.sleep(for: .seconds(5))
+      let failure = hosts[1].status()?.replicas.first?.failure as? NodeError
+      #expect(failure?.message.contains("this host has applied entry") == true)
+    }
+  }
+
   @Test func groupThatSleepsRightAfterADiskStallAcceptsWrites() async throws {
     try await withHosts(1, members: [1]) { hosts in
       let log = try await hosts[1].group("a")!

@@ -49,6 +49,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   /// The last host that this leader has tried to add. One that is refused must not block the others.
   var lastCandidate: NodeID = 0
   private var hasReportedStart = false
+  /// See `SharedHost.appliedIndex`.
+  private var appliedIndex: LogIndex = 0
   private var isDeleting = false
   /// When each host that has failed to take over may be asked again.
   private var successorRetries: [NodeID: Duration] = [:]
@@ -243,7 +245,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
     else { return }
     stored = nil
     let opened = Promise<Void, Never>()
-    let replica = ReplicaHost(group, in: runtime) { [weak self, floor = runtime.disk.floor] in
+    let replica = ReplicaHost(group, in: runtime, appliedIndex: appliedIndex) {
+      [weak self, floor = runtime.disk.floor] in
       floor.endRecovery(of: directory)
       opened.succeed(())
       self?.signal()
@@ -320,6 +323,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
     if runtime.loop.execute({}) { node.stop() } else { node.preparedRuntime.abandon() }
     try? await node.releaseResources()
     state.withLock { $0.running = nil }
+    if hasReportedStart { appliedIndex = max(appliedIndex, node.preparedRuntime.appliedIndex) }
     hasReportedStart = false
     if group == .directory { runtime.directoryDidStop() }
   }

@@ -23,6 +23,7 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
   let group: GroupIdentity
   let runtime: HostRuntime
   let idleTimeout: Duration?
+  let appliedIndex: LogIndex
   let state = BargingMutex(State())
   /// Whether the log has been compared with a current record of the group.
   let isChecked = Atomic(false)
@@ -32,7 +33,11 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
   private let didChange: @Sendable () -> Void
   private lazy var sessions = GroupSessions(of: self)
 
-  init(_ group: GroupIdentity, in runtime: HostRuntime, didChange: @escaping @Sendable () -> Void) {
+  init(
+    _ group: GroupIdentity, in runtime: HostRuntime, appliedIndex: LogIndex,
+    didChange: @escaping @Sendable () -> Void
+  ) {
+    self.appliedIndex = appliedIndex
     (self.group, self.runtime, self.didChange) = (group, runtime, didChange)
     startedAsImport = runtime.isImporting(group)
     let loops = runtime.platform.loops
