@@ -164,7 +164,7 @@ import Testing
       try await trimAndScrub(cluster)
       cluster.kill(1)
       let disk = cluster[diskOf: 1]
-      let newest = try #require(disk.list().map(\.name).filter { $0.hasSuffix(".snap") }.max())
+      let newest = try #require(disk.list().map(\.name).filter { $0.hasPrefix("snapshot-") }.max())
       try disk.open(newest, .update).write([0xFF, 0xFF], at: 20)
       try disk.remove("watermark")
       try cluster.restart(1)
