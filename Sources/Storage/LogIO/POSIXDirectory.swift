@@ -282,6 +282,7 @@ public final class POSIXDirectory: StorageDirectory {
 
   /// The file that marks the directory of a host of many groups.
   package static let hostFileName = "HOST"
+  package static func hostFileContents(id: UInt64) -> String { "raftlog host \(id), format 1\n" }
 
   private var isInHost: Bool {
     unsafe faccessat(descriptor, "../\(Self.hostFileName)", F_OK, 0) == 0

@@ -380,9 +380,14 @@ def test_host_is_not_mistaken_for_an_archive(cluster):
     for name in ("directory", "550e8400-e29b-41d4-a716-446655440000.orders@1"):
         shutil.copytree(node.log.path, f"host/{name}")
     Path("host/HOST").touch()
+    assert "HOST is corrupt" in walinspect("verify", "host", status=Exit.CORRUPT).stdout
+    Path("host/HOST").write_text("raftlog host 1, format 1\n")
     assert ".orders@1" in walinspect("ls", "host").stdout
     raftlog("backup", "--data=host/directory", "--to=host", status=Exit.USAGE)
     raftlog("backup", "--data=host/directory", "--to=archive")
+    shutil.rmtree("host/directory")
+    os.mkdir("host/directory")
+    assert "lists the groups" in walinspect("verify", "host", status=Exit.FILE_MISSING).stdout
     shutil.copytree("archive", "host", dirs_exist_ok=True)
     assert "both a log and an archive" in walinspect("verify", "host", status=Exit.USAGE).stderr
 

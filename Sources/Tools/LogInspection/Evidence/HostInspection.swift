@@ -67,8 +67,27 @@ struct HostInspection {
     return (worst, findings)
   }
 
+  /// Throws if the host could not start its groups, whatever the state of their logs.
+  private func checkHostFiles() throws {
+    let name = POSIXDirectory.hostFileName
+    let text = try CommandEnvironment.directory(path).open(name, .read).read(100, at: 0).text
+    guard let id = UInt64(text.drop { !$0.isNumber }.prefix(while: \.isNumber)),
+      text == POSIXDirectory.hostFileContents(id: id)
+    else {
+      throw CommandFailure(.corrupt, "\(path)/\(name) is corrupt, or is from a newer version")
+    }
+    // A host creates a group only after it has joined the others.
+    if names.count > 1, let files = try? CommandEnvironment.directory("\(path)/\(names[0])").list(),
+      !files.contains(where: { ManifestHeader.names.contains($0.name) })
+    {
+      throw CommandFailure(
+        .lost, "the log in \(path)/\(names[0]), which lists the groups, is missing")
+    }
+  }
+
   private func assess(_ name: String, depth: ScanDepth) -> (ExitStatus, [String]) {
     do {
+      if name == names[0] { try checkHostFiles() }
       let assessment = try Assessment("\(path)/\(name)", depth: depth, label: name)
       return (assessment.status, assessment.findings.map { "\($0)" })
     } catch {

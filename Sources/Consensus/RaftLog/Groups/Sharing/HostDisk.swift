@@ -42,7 +42,7 @@ final class HostDisk: Sendable {
     let lock = try LogError.wrapping { try root.lock() }
     state.withLock { $0.lock = lock }
     names = try platform.list()
-    let expected = "raftlog host \(configuration.id), format 1\n"
+    let expected = POSIXDirectory.hostFileContents(id: configuration.id)
     if !names.contains(name) {
       var executor = DiskExecutor(directory: root)
       try executor.run([
