@@ -8,8 +8,8 @@ package protocol SharedHost: NodeHost {
   var idleTimeout: Duration? { get }
   /// The lowest version that the group's founders supported, and the hosts that should be members.
   var plan: (foundingVersion: Int?, hosts: [NodeID]) { get }
-  /// An index that an earlier node of this replica has applied since the host started.
-  var appliedIndex: LogIndex { get }
+  /// The highest index that a node of this replica has passed to `nodeDidStop` since the host started.
+  var committedIndex: LogIndex { get }
   /// Returns whether packets reach the peer's replica. If that ends, the host reports it.
   func isConnected(to peer: NodeID) -> Bool
   /// Sends a notice, in order with the packets.
@@ -17,6 +17,7 @@ package protocol SharedHost: NodeHost {
   func nodeDidChange(isAsleep: Bool)
   func nodeDidChange(_ leadership: Leadership)
   func nodeWasRolledBack()
+  func nodeDidStop(committedIndex: LogIndex)
   /// Calls `NodeHandle.alarmDidFire` soon after the earliest time that was set since its last call.
   func setAlarm(at time: Duration)
   /// Returns the node's share of the disk and of the memory for cached entries, in bytes. A share

@@ -531,7 +531,7 @@ import Testing
       log.stop()
       try await hosts.sleep(for: .seconds(5))
       let failure = hosts[1].status()?.replicas.first?.failure as? NodeError
-      #expect(failure?.message.contains("this host has applied entry") == true)
+      #expect(failure?.message.contains("this host has committed entry") == true)
     }
   }
 

@@ -647,6 +647,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     indexWaiters.shutdown()
     if let member = previous.member {
       member.isStopped = true
+      sharedHost?.nodeDidStop(committedIndex: member.applyScheduler.target)
       member.sleep.take()?.resumeTasks()
       member.snapshots.shutdown()
       member.scrubs.shutdown()

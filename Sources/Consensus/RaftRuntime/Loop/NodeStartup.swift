@@ -383,13 +383,13 @@ final class NodeStartup: @unchecked Sendable {
         "\(options.path) is an old copy that lacks the change of members at index \(settled); move it "
           + "away and restart the host, or recover and import it if no other copy remains")
     }
-    if let applied = (host as? any SharedHost)?.appliedIndex, status.last.index < applied,
+    if let committed = (host as? any SharedHost)?.committedIndex, status.last.index < committed,
       members.filter(\.suffrage.votes).map(\.incarnation) == [member.node.incarnation]
     {
       return fail(
         .inconsistent,
-        "the log in \(options.path) ends at index \(status.last.index), but this host has applied "
-          + "entry \(applied); stop the host and put back the original, or restart it to accept the loss"
+        "the log in \(options.path) ends at index \(status.last.index), but this host has committed "
+          + "entry \(committed); stop the host and put back the original, or restart it to accept the loss"
       )
     }
     guard options.usesNetwork || members.map(\.id) == [options.id] else {

@@ -49,8 +49,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   /// The last host that this leader has tried to add. One that is refused must not block the others.
   var lastCandidate: NodeID = 0
   private var hasReportedStart = false
-  /// See `SharedHost.appliedIndex`.
-  private var appliedIndex: LogIndex = 0
+  /// See `SharedHost.committedIndex`.
+  private var committedIndex: LogIndex = 0
   private var isDeleting = false
   /// When each host that has failed to take over may be asked again.
   private var successorRetries: [NodeID: Duration] = [:]
@@ -245,7 +245,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
     else { return }
     stored = nil
     let opened = Promise<Void, Never>()
-    let replica = ReplicaHost(group, in: runtime, appliedIndex: appliedIndex) {
+    let replica = ReplicaHost(group, in: runtime, committedIndex: committedIndex) {
       [weak self, floor = runtime.disk.floor] in
       floor.endRecovery(of: directory)
       opened.succeed(())
@@ -322,8 +322,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
     // The loop of a simulated host that was killed runs nothing more.
     if runtime.loop.execute({}) { node.stop() } else { node.preparedRuntime.abandon() }
     try? await node.releaseResources()
+    committedIndex = replica?.committedIndex ?? committedIndex
     state.withLock { $0.running = nil }
-    if hasReportedStart { appliedIndex = max(appliedIndex, node.preparedRuntime.appliedIndex) }
     hasReportedStart = false
     if group == .directory { runtime.directoryDidStop() }
   }

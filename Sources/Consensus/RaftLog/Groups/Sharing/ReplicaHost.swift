@@ -23,10 +23,10 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
   let group: GroupIdentity
   let runtime: HostRuntime
   let idleTimeout: Duration?
-  let appliedIndex: LogIndex
   let state = BargingMutex(State())
   /// Whether the log has been compared with a current record of the group.
   let isChecked = Atomic(false)
+  private let committed: Atomic<LogIndex>
   private let loop: any NodeHost
   private let startedAsImport: Bool
   /// Called when the node has opened its log, has become the leader or has stopped.
@@ -34,10 +34,10 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
   private lazy var sessions = GroupSessions(of: self)
 
   init(
-    _ group: GroupIdentity, in runtime: HostRuntime, appliedIndex: LogIndex,
+    _ group: GroupIdentity, in runtime: HostRuntime, committedIndex: LogIndex,
     didChange: @escaping @Sendable () -> Void
   ) {
-    self.appliedIndex = appliedIndex
+    committed = Atomic(committedIndex)
     (self.group, self.runtime, self.didChange) = (group, runtime, didChange)
     startedAsImport = runtime.isImporting(group)
     let loops = runtime.platform.loops
@@ -82,6 +82,8 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
 
   // MARK: SharedHost
 
+  var committedIndex: LogIndex { committed.load(ordering: .acquiring) }
+  func nodeDidStop(committedIndex: LogIndex) { committed.max(committedIndex, ordering: .releasing) }
   func nodeWasRolledBack() { if group == .directory { runtime.recordRollback() } }
 
   var plan: (foundingVersion: Int?, hosts: [NodeID]) {
