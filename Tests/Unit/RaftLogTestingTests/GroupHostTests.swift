@@ -535,6 +535,26 @@ import Testing
     }
   }
 
+  @Test func voterThatIsRestartedOnAnOldCopyElectsNoStaleLeader() async throws {
+    try await withHosts { hosts in
+      hosts.kill(3)
+      try await hosts.sleep(for: .seconds(10))
+      let log = try await hosts[1].group("a")!
+      let old = hosts.platform(of: 1).disks[log.configuration.directory]!.afterProcessCrash()
+      for _ in 1...3 { try await log.append([2]) }
+      try await hosts.sleep(for: .seconds(5))
+      hosts.kill(2)
+      hosts.platform(of: 1).disks[log.configuration.directory] = old
+      log.stop()
+      try hosts.restart(3)
+      try await hosts.sleep(for: .seconds(20))
+      #expect(try await hosts[3].group("a")!.status()?.leader == nil)
+      try hosts.restart(2)
+      try await hosts.sleep(for: .seconds(20))
+      #expect(try await entryCount(hosts[1]) == 4)
+    }
+  }
+
   @Test func groupThatSleepsRightAfterADiskStallAcceptsWrites() async throws {
     try await withHosts(1, members: [1]) { hosts in
       let log = try await hosts[1].group("a")!

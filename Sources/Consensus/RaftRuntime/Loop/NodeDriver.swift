@@ -155,6 +155,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     reporter.started(member.node, at: sharedHost == nil ? options.localAddress : nil)
     publish(Leadership(term: member.node.term))
     peers.becameMember(member)
+    if sharedHost?.missingCommit(of: member) != nil { step(.peerObservedRollback(options.id)) }
     runPeriodicTasks()
     step(.deadline)
     if let capacity = member.openingCapacity { step(.capacityMeasured(capacity)) }
@@ -647,7 +648,9 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     indexWaiters.shutdown()
     if let member = previous.member {
       member.isStopped = true
-      sharedHost?.nodeDidStop(committedIndex: member.applyScheduler.target)
+      sharedHost?.lastCommit = (
+        member.node.incarnation, min(member.applyScheduler.target, member.node.durableIndex)
+      )
       member.sleep.take()?.resumeTasks()
       member.snapshots.shutdown()
       member.scrubs.shutdown()

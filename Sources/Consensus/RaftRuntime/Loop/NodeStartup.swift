@@ -383,7 +383,8 @@ final class NodeStartup: @unchecked Sendable {
         "\(options.path) is an old copy that lacks the change of members at index \(settled); move it "
           + "away and restart the host, or recover and import it if no other copy remains")
     }
-    if let committed = (host as? any SharedHost)?.committedIndex, status.last.index < committed,
+    // Any other member catches up from its peers, and does not vote until then.
+    if let committed = (host as? any SharedHost)?.missingCommit(of: member),
       members.filter(\.suffrage.votes).map(\.incarnation) == [member.node.incarnation]
     {
       return fail(

@@ -49,8 +49,8 @@ final class ReplicaSupervisor: @unchecked Sendable {
   /// The last host that this leader has tried to add. One that is refused must not block the others.
   var lastCandidate: NodeID = 0
   private var hasReportedStart = false
-  /// See `SharedHost.committedIndex`.
-  private var committedIndex: LogIndex = 0
+  /// See `SharedHost.lastCommit`.
+  private var lastCommit: (incarnation: UID, index: LogIndex)?
   private var isDeleting = false
   /// When each host that has failed to take over may be asked again.
   private var successorRetries: [NodeID: Duration] = [:]
@@ -245,12 +245,13 @@ final class ReplicaSupervisor: @unchecked Sendable {
     else { return }
     stored = nil
     let opened = Promise<Void, Never>()
-    let replica = ReplicaHost(group, in: runtime, committedIndex: committedIndex) {
+    let replica = ReplicaHost(group, in: runtime) {
       [weak self, floor = runtime.disk.floor] in
       floor.endRecovery(of: directory)
       opened.succeed(())
       self?.signal()
     }
+    replica.lastCommit = lastCommit
     replica.isChecked.store(record != nil || group == .directory, ordering: .relaxed)
     let origin = group == .directory ? nil : known?.origin ?? .unknown
     let node = try await lane.perform { [self, unstarted = unstarted.take()] in
@@ -322,7 +323,7 @@ final class ReplicaSupervisor: @unchecked Sendable {
     // The loop of a simulated host that was killed runs nothing more.
     if runtime.loop.execute({}) { node.stop() } else { node.preparedRuntime.abandon() }
     try? await node.releaseResources()
-    committedIndex = replica?.committedIndex ?? committedIndex
+    lastCommit = replica?.lastCommit
     state.withLock { $0.running = nil }
     hasReportedStart = false
     if group == .directory { runtime.directoryDidStop() }

@@ -13,6 +13,7 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
     var identity: PeerIdentity?
     /// Whether another member has accepted the handshake of this one.
     var hasMetPeer = false
+    fileprivate var lastCommit: (incarnation: UID, index: LogIndex)?
     fileprivate var alarm: Duration?
     fileprivate var lanes: [LanePool.Lane] = []
     fileprivate var node: NodeHandle?
@@ -26,18 +27,13 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
   let state = BargingMutex(State())
   /// Whether the log has been compared with a current record of the group.
   let isChecked = Atomic(false)
-  private let committed: Atomic<LogIndex>
   private let loop: any NodeHost
   private let startedAsImport: Bool
   /// Called when the node has opened its log, has become the leader or has stopped.
   private let didChange: @Sendable () -> Void
   private lazy var sessions = GroupSessions(of: self)
 
-  init(
-    _ group: GroupIdentity, in runtime: HostRuntime, committedIndex: LogIndex,
-    didChange: @escaping @Sendable () -> Void
-  ) {
-    committed = Atomic(committedIndex)
+  init(_ group: GroupIdentity, in runtime: HostRuntime, didChange: @escaping @Sendable () -> Void) {
     (self.group, self.runtime, self.didChange) = (group, runtime, didChange)
     startedAsImport = runtime.isImporting(group)
     let loops = runtime.platform.loops
@@ -82,8 +78,11 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
 
   // MARK: SharedHost
 
-  var committedIndex: LogIndex { committed.load(ordering: .acquiring) }
-  func nodeDidStop(committedIndex: LogIndex) { committed.max(committedIndex, ordering: .releasing) }
+  var lastCommit: (incarnation: UID, index: LogIndex)? {
+    get { state.withLock { $0.lastCommit } }
+    set { state.withLock { $0.lastCommit = newValue } }
+  }
+
   func nodeWasRolledBack() { if group == .directory { runtime.recordRollback() } }
 
   var plan: (foundingVersion: Int?, hosts: [NodeID]) {
