@@ -536,22 +536,24 @@ import Testing
   }
 
   @Test func voterThatIsRestartedOnAnOldCopyElectsNoStaleLeader() async throws {
-    try await withHosts { hosts in
+    try await withHosts(configure: { $0.balancesLeaders = false }) { hosts in
       hosts.kill(3)
       try await hosts.sleep(for: .seconds(10))
       let log = try await hosts[1].group("a")!
+      try await log.append([2])
       let old = hosts.platform(of: 1).disks[log.configuration.directory]!.afterProcessCrash()
       for _ in 1...3 { try await log.append([2]) }
       try await hosts.sleep(for: .seconds(5))
       hosts.kill(2)
       hosts.platform(of: 1).disks[log.configuration.directory] = old
       log.stop()
+      try await hosts.sleep(for: .seconds(20))
       try hosts.restart(3)
       try await hosts.sleep(for: .seconds(20))
       #expect(try await hosts[3].group("a")!.status()?.leader == nil)
       try hosts.restart(2)
       try await hosts.sleep(for: .seconds(20))
-      #expect(try await entryCount(hosts[1]) == 4)
+      #expect(try await entryCount(hosts[1]) == 5)
     }
   }
 
