@@ -1255,34 +1255,6 @@ import Testing
     }
   }
 
-  @Test func sleepingGroupsReleaseTheSpaceThatAWriteNeeds() async throws {
-    let hosts = try TestHosts(hosts: 1) {
-      GroupHost($0) {
-        ReplicatedStateMachine(
-          Blobs(), codec: CommandCodec(command: Blobs.codec, output: nil), configuration: $0)
-      }
-    }
-    hosts.platform(of: 1).capacity = 128 << 20
-    try await hosts.run(timeout: .seconds(1000)) {
-      let names = (0..<24).map { "g\($0)" }
-      for name in names { try await hosts[1].create(name, members: [1]) }
-      for name in names {
-        for _ in 0..<6 {
-          for attempt in 1...10 {
-            do {
-              try await hosts[1].group(name)!.perform(Blobs.set(1, bytes: 900_000))
-              break
-            } catch  where attempt < 10 {
-              try await hosts.sleep(for: .seconds(1))
-            }
-          }
-          try await hosts[1].group(name)!.perform(Blobs.delete(1))
-        }
-        try await hosts.sleep(for: .seconds(3))
-      }
-    }
-  }
-
   @Test func hostIsNotRemovedIfTheOthersWouldLackAQuorum() async throws {
     try await withHosts(members: [1]) { hosts in
       hosts.kill(3)

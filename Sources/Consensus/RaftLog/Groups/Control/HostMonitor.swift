@@ -59,7 +59,7 @@ final class HostMonitor: @unchecked Sendable {
     }
     let sheds =
       problem != nil || hosts.contains { $0.id == runtime.configuration.id && $0.isDraining }
-    let (isFull, isShort) = runtime.budget.withLock { (!$0.hasRoomForGroup, $0.isShort) }
+    let isFull = !runtime.budget.withLock { $0.hasRoomForGroup }
     load.acceptsLeaders = !sheds && !isFull && runtime.readiness.isReady
     let directory = runtime.supervisor(of: 0)
     load.directoryIncarnation =
@@ -79,7 +79,7 @@ final class HostMonitor: @unchecked Sendable {
       for (gauge, value) in gauges { gauge.record(value(status)) }
       for replica in runtime.supervisors.compactMap(\.replica) {
         replica.fireAlarmIfDue(at: now)
-        if isFull || isShort { replica.releaseSpace() }
+        if isFull { replica.releaseSpace() }
       }
       if sheds || runtime.configuration.balancesLeaders { transferLeaders(status, sheds: sheds) }
       // The handshakes measure the round trips.

@@ -3,7 +3,7 @@
 /// A group *claims* its files, or its live data if that is more, as it is before a snapshot. Each
 /// group gets a margin in proportion to its claim, so all of them become full at about the same time,
 /// and each can still delete data then. All groups share one half of the rest, and those that are awake
-/// *borrow* the other, so the grants never exceed the disk. When little is left, the host asks all
+/// *borrow* the other, so the grants never exceed the disk. When nothing is left, the host asks all
 /// groups to release the space that they can spare.
 package struct HostBudget: Sendable {
   package struct Account: Sendable {
@@ -44,9 +44,6 @@ package struct HostBudget: Sendable {
   package var hasRoomForGroup: Bool {
     capacity.map { $0 - claimBytes > (weight + Self.claimBytesMin) / 5 } ?? true
   }
-
-  /// Whether the margins leave so little to borrow that a large request may not fit.
-  var isShort: Bool { capacity.map { $0 - claimBytes < weight * 3 / 10 } ?? false }
 
   /// The space above the floor that no file takes.
   var freeBytes: Int { (capacity ?? 0) - usedBytes }
