@@ -1255,6 +1255,39 @@ import Testing
     }
   }
 
+  @Test func fullHostFinishesASlowSnapshotTransferUnderWrites() async throws {
+    let hosts = try TestHosts(hosts: 2) {
+      var configuration = $0
+      configuration.options.snapshots = SnapshotPolicy()
+      configuration.options.snapshots?.entriesKept = 0
+      configuration.options.raft.chunkBytes = 2 << 10
+      return GroupHost(configuration) {
+        ReplicatedStateMachine(
+          Blobs(), codec: CommandCodec(command: Blobs.codec, output: nil), configuration: $0)
+      }
+    }
+    try await hosts.run(timeout: .seconds(1000)) {
+      let (node, platform) = (try await hosts[1].create("a", members: [1]), hosts.platform(of: 1))
+      for i in 0..<40 { try await hosts[1].create("g\(i)", members: [1]) }
+      for key in 0..<80 { try await node.perform(Blobs.set(key, bytes: 100_000)) }
+      for _ in 0..<2 {
+        try await node.perform(Blobs.set(80, bytes: 8))
+        try await node.takeSnapshot()
+      }
+      platform.capacity = platform.disks.values.reduce(28 << 20) { $0 + $1.usedBytes }
+      try await hosts.sleep(for: .seconds(30))
+      hosts.setRoundTripDelay(.milliseconds(100))
+      async let move: Void = hosts[1].setMembers(of: "a", to: [1, 2])
+      for _ in 0..<90 {
+        try await node.perform(Blobs.set(80, bytes: 8))
+        try await hosts.sleep(for: .seconds(1))
+      }
+      #expect(try await hosts[1].placement(of: "a").isSettled)
+      hosts.setRoundTripDelay(.zero)
+      try await move
+    }
+  }
+
   @Test func hostIsNotRemovedIfTheOthersWouldLackAQuorum() async throws {
     try await withHosts(members: [1]) { hosts in
       hosts.kill(3)

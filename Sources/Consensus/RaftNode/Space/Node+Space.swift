@@ -111,7 +111,9 @@ extension Node {
   /// compaction after a snapshot, or only the newest snapshot still needs some compacted entries.
   var owesSnapshot: Bool {
     let (last, boundary) = (snapshotIndex ?? 0, snapshots.newest?.boundary.index ?? 0)
-    return isReleasingSpace && last < space.release.index || last < displacedIndex
+    // Another group can wait for a transfer, which a new snapshot would otherwise restart forever.
+    return isReleasingSpace && last < space.release.index
+      && !sender.isAdvancing(snapshots.newest?.uid, at: now) || last < displacedIndex
       || boundary < firstIndex - 1 && firstIndex - 1 <= releasedIndex
       || engine.shrinksStart && boundary < releasedIndex
       || repairer.hasLostEntry && lostEntry.map { !$0.isRetained && boundary < $0.index } == true
