@@ -116,8 +116,8 @@ package final class NodeHandle: Sendable {
 
   package func wake() { loop.step(.wake) }
 
-  package func releaseSpace() {
-    loop.step(.releaseSpace)
+  package func releaseSpace(endingHolds: Bool) {
+    loop.step(.releaseSpace(endingHolds: endingHolds))
     // A node that sleeps must report what it has freed.
     loop.stage.member?.sleep?.resumeTasks()
   }

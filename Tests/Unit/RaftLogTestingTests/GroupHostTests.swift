@@ -1288,6 +1288,34 @@ import Testing
     }
   }
 
+  @Test(arguments: [900_000, 3_000_000]) func sleepingGroupsReleaseTheSpaceThatAWriteNeeds(
+    bytes: Int
+  ) async throws {
+    let hosts = try TestHosts(hosts: 1) {
+      GroupHost($0) {
+        ReplicatedStateMachine(
+          Blobs(), codec: CommandCodec(command: Blobs.codec, output: nil), configuration: $0)
+      }
+    }
+    hosts.platform(of: 1).capacity = 128 << 20
+    try await hosts.run(timeout: .seconds(1000)) {
+      let names = (0..<24).map { "g\($0)" }
+      for name in names { try await hosts[1].create(name, members: [1]) }
+      for name in names {
+        for _ in 0..<6_000_000 / bytes {
+          var attempts = 15
+          while (try? await hosts[1].group(name)!.perform(Blobs.set(1, bytes: bytes))) == nil {
+            attempts -= 1
+            try #require(attempts > 0, "\(name) has no room, although no group has data")
+            try await hosts.sleep(for: .seconds(1))
+          }
+          try await hosts[1].group(name)!.perform(Blobs.delete(1))
+        }
+        try await hosts.sleep(for: .seconds(3))
+      }
+    }
+  }
+
   @Test func hostIsNotRemovedIfTheOthersWouldLackAQuorum() async throws {
     try await withHosts(members: [1]) { hosts in
       hosts.kill(3)
@@ -1370,6 +1398,36 @@ import Testing
         while (try? await b.append(payload)) == nil { try await hosts.sleep(for: .seconds(10)) }
         try await hosts.sleep(for: .milliseconds(200))
       }
+    }
+  }
+
+  @Test func unarchivedEntriesStayWhileTheHostIsNotFull() async throws {
+    let store = SimulatedArchiveStore()
+    let hosts = try Hosts(hosts: 1) {
+      GroupHost($0) {
+        var node = $0
+        node.archive = ArchiveOptions(store: store)
+        return ReplicatedLog(configuration: node)
+      }
+    }
+    hosts.platform(of: 1).capacity = 128 << 20
+    try await hosts.run(timeout: .seconds(1000)) {
+      let log = try await hosts[1].create("a", members: [1])
+      var last = try await log.append([1])
+      try await hosts.sleep(for: .seconds(30))
+      store.isAvailable = false
+      for _ in 0..<290 {
+        last = try await log.append(Blobs.set(1, bytes: 200_000))
+        try await log.trim(before: last)
+        try await hosts.sleep(for: .milliseconds(200))
+      }
+      try await hosts.sleep(for: .seconds(60))
+      store.isAvailable = true
+      try await hosts.sleep(for: .seconds(120))
+      func points() throws -> [ClosedRange<LogIndex>] {
+        try Archive(store: store).catalog().restorePoints
+      }
+      #expect(try points().count == 1 && points()[0].contains(last))
     }
   }
 

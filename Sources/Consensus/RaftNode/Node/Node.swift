@@ -206,7 +206,7 @@ package struct Node: ~Copyable {
     case .sleep: if diskFull == nil { step(.sleep) }
     case .wake: step(.wake)
     case .limitCache(let bytes): step(.limitCache(bytes: bytes))
-    case .releaseSpace: releaseSpace()
+    case .releaseSpace(let endingHolds): releaseSpace(endingHolds: endingHolds)
     case .capacityMeasured(let bytes): didMeasure(capacity: bytes)
     case .applied(let index, let firstRetained, let lastDataIndex, let liveData):
       let growth = (liveData?.snapshotBytes ?? 0) - (retention.liveData?.snapshotBytes ?? 0)

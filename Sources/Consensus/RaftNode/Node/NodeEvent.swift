@@ -41,8 +41,9 @@ package enum NodeEvent: Sendable {
   /// The periodic result of `StorageDirectory.measureCapacity`. Without it, the node notices a full
   /// disk only when a write fails.
   case capacityMeasured(Int)
-  /// The disk is shared and full. The node takes a snapshot, and deletes the files that it can spare.
-  case releaseSpace
+  /// Other groups need space on a shared disk. The node takes a snapshot, and deletes the files that
+  /// it can spare. With `endingHolds`, that includes the entries that a reader or the archive lacks.
+  case releaseSpace(endingHolds: Bool)
   /// The state machine has applied all entries through this index.
   ///
   /// `firstRetained` is the first index that the log must keep, or `nil` if the state machine

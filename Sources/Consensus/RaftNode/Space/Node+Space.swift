@@ -506,11 +506,11 @@ extension Node {
   }
 
   /// See `NodeEvent.releaseSpace`. Repeated requests cause at most one snapshot in ten seconds.
-  mutating func releaseSpace() {
+  mutating func releaseSpace(endingHolds: Bool) {
     if !isReleasingSpace {
       let isSmall = space.neededLogBytes + newestSnapshotBytes < engine.options.initialSegmentBytes
       space.release = (isSmall ? 0 : applied, now + .seconds(10))
-      space.released = (space.released.latest, releasedIndex)
+      space.released = (endingHolds ? space.released.latest : 0, releasedIndex)
     }
     checkSpace()
   }

@@ -59,7 +59,10 @@ final class HostMonitor: @unchecked Sendable {
     }
     let sheds =
       problem != nil || hosts.contains { $0.id == runtime.configuration.id && $0.isDraining }
-    let isFull = !runtime.budget.withLock { $0.hasRoomForGroup }
+    let entryBytes = runtime.configuration.options.engine.entryBytesMax
+    let (isFull, isShort) = runtime.budget.withLock {
+      (!$0.hasRoomForGroup, $0.isShort(forEntryBytes: entryBytes))
+    }
     load.acceptsLeaders = !sheds && !isFull && runtime.readiness.isReady
     let directory = runtime.supervisor(of: 0)
     load.directoryIncarnation =
@@ -79,7 +82,7 @@ final class HostMonitor: @unchecked Sendable {
       for (gauge, value) in gauges { gauge.record(value(status)) }
       for replica in runtime.supervisors.compactMap(\.replica) {
         replica.fireAlarmIfDue(at: now)
-        if isFull { replica.releaseSpace() }
+        if isFull || isShort { replica.releaseSpace(endingHolds: isFull) }
       }
       if sheds || runtime.configuration.balancesLeaders { transferLeaders(status, sheds: sheds) }
       // The handshakes measure the round trips.

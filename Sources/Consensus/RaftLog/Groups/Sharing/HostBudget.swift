@@ -3,8 +3,8 @@
 /// A group *claims* its files, or its live data if that is more, as it is before a snapshot. Each
 /// group gets a margin in proportion to its claim, so all of them become full at about the same time,
 /// and each can still delete data then. All groups share one half of the rest, and those that are awake
-/// *borrow* the other, so the grants never exceed the disk. When nothing is left, the host asks all
-/// groups to release the space that they can spare.
+/// *borrow* the other, so the grants never exceed the disk. When little is left, the host asks all
+/// groups to release the space that they can spare. Their holds on the log end only when it is full.
 package struct HostBudget: Sendable {
   package struct Account: Sendable {
     fileprivate var (usedBytes, claimBytes, borrowedBytes, unsyncedBytes) = (0, 0, 0, 0)
@@ -43,6 +43,15 @@ package struct HostBudget: Sendable {
   /// Whether the margins would still suffice with one more group.
   package var hasRoomForGroup: Bool {
     capacity.map { $0 - claimBytes > (weight + Self.claimBytesMin) / 5 } ?? true
+  }
+
+  /// Whether the groups claim over half of the disk, and leave too little for an entry of this size.
+  ///
+  /// A group that wakes borrows a quarter of the rest. It may have to keep two thirds of that free,
+  /// and an entry counts twice.
+  func isShort(forEntryBytes bytes: Int) -> Bool {
+    let taken = claimBytes + Int(Self.marginMax * Double(weight))
+    return capacity.map { $0 - taken < min(24 * bytes, taken) } ?? false
   }
 
   /// The space above the floor that no file takes.

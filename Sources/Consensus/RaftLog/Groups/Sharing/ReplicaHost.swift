@@ -69,7 +69,9 @@ final class ReplicaHost: SharedHost, @unchecked Sendable {
     execute { [self] in if peers.contains(where: isConnected) { node?.wake() } }
   }
 
-  func releaseSpace() { execute { [self] in node?.releaseSpace() } }
+  func releaseSpace(endingHolds: Bool) {
+    execute { [self] in node?.releaseSpace(endingHolds: endingHolds) }
+  }
 
   func fireAlarmIfDue(at now: Duration) {
     let isDue = state.withLock { $0.alarm.map { $0 <= now } == true && $0.alarm.take() != nil }
