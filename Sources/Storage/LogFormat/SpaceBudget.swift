@@ -189,8 +189,10 @@ package struct SpaceBudget: Sendable {
       (withoutCleaning - line) / 2, (attainable - line) / 4, min(attainable - line - step, 2 * step)
     )
     let goal = isFull ? min(attainable + possibleGain, line - step / 2) : line + room
-    // Only moving the records shows whether the estimate of their size is too high.
-    let needsCleaning = withoutCleaning < goal || isFull && possibleGain > 0
+    // Only moving the records shows whether the estimate of their size is too high. That matters
+    // a step before the threshold, where large requests are already rejected.
+    let needsCleaning =
+      withoutCleaning < goal || attainable - overdraft < 11 * step && possibleGain > 0
     // Each round of cleaning costs a snapshot, so let the cleaner use most of the free space first.
     // It goes below the floor only to free one segment, because a restart needs room there too.
     let isAboveFloor = free > SpaceUse.deletion.reservedBytes(step: step)

@@ -345,6 +345,17 @@ def test_deleting_the_incompressible_records_frees_their_space(cluster):
     assert node.call("XLEN", "text") == count
 
 
+def test_large_writes_do_not_stop_just_below_the_threshold(network):
+    """They are rejected before the node is full, so the cleaner must already resolve its doubt."""
+    network.create(1, volume_bytes=34 * MIB)
+    node = network.start(size=1)[1]
+    text = ("XADD", "text", "*", "v", b"a" * 900_000)
+    fill(node, lambda: [text, ("XADD", "images", "*", "v", os.urandom(40_000))])
+    assert node.call("DEL", "images") == 1
+    for _ in range(1000):
+        network.wait_until(lambda: node.try_call(*text), "space")
+
+
 @pytest.mark.parametrize("record_bytes", [50_000, 3_900_000])
 def test_segments_and_records_from_a_larger_quota_can_be_moved(cluster, record_bytes):
     node = cluster.start("--log-max", 1024 * MIB, size=1)[1]

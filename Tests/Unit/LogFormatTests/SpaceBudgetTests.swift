@@ -234,8 +234,8 @@ import Testing
       report.admission(of: .deletion, bytes: Self.step / 2) == .tooLarge(limit: Self.step / 3))
   }
 
-  @Test(arguments: [(56, 1, false), (56, 50, true), (50, 50, false)])
-  func fullLogIsCleanedIfItsGarbageMayBeIncompressible(count: Int, ratio: Int, cleans: Bool) {
+  @Test(arguments: [(56, 1, false), (56, 50, true), (54, 50, true), (52, 50, false)])
+  func nearlyFullLogIsCleanedIfItsGarbageMayBeIncompressible(count: Int, ratio: Int, cleans: Bool) {
     let budget = budget(live: Array(repeating: 0.99, count: count), compression: ratio)
     #expect(budget.report.needsCleaning == cleans)
   }
