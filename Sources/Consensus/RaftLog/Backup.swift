@@ -297,7 +297,7 @@ package final class BackupJob {
         let cause = damage.map { "; \($0.message)" } ?? ", which the newest valid snapshot needs"
         return "it lacks \(missing.map { RangeFormat.entries(ClosedRange($0)) } ?? "entries")"
           + "\(cause); back up another member, or scrub this one, delete any unreadable stream "
-          + "records and take a snapshot"
+          + "records, and take snapshots until one no longer retains them"
       }
       if try writer.verify(used, through: last) { return nil }
     }
