@@ -23,9 +23,11 @@ import Testing
     let directories = peers.map { _ in TemporaryDirectory() }
     defer { withExtendedLifetime(directories) {} }
     let nodes = zip(peers, directories).map { peer, directory in
-      Node(
-        NodeConfiguration.forTests(
-          id: peer.id, path: directory.path, peers: peers, logger: silentLogger))
+      var configuration = NodeConfiguration.forTests(
+        id: peer.id, path: directory.path, peers: peers, logger: silentLogger)
+      // On a busy machine, a needless election would leave the outcome of a command unknown.
+      configuration.options.raft.electionTimeout = .seconds(2)
+      return Node(configuration)
     }
     try await withThrowingTaskGroup { group in
       for node in nodes {
