@@ -110,6 +110,8 @@ package struct SpaceBudget: Sendable {
   package let capacity: Int, isQuotaLower: Bool
   /// The part of `capacity` that cannot be reclaimed. On a disk, it includes two snapshots.
   package let liveBytes: Int
+  /// The most that the live data and two snapshots can take once the next has measured the state.
+  package let liveBytesMax: Int
   /// The value of `liveBytes` above which growth is rejected.
   package let thresholdBytes: Int
   /// Whether a snapshot must free space, or show how much is needed, before it is due.
@@ -178,6 +180,7 @@ package struct SpaceBudget: Sendable {
     isQuotaLower = quotaFree <= (takesSnapshots ? diskFreeLater : diskFree)
     capacity = isQuotaLower ? quota : disk
     liveBytes = (isQuotaLower ? quota + overdraft : disk - diskExcess) - attainable
+    liveBytesMax = liveBytes + 2 * max(next - (isQuotaLower ? 0 : uncompressed), 0)
     thresholdBytes =
       isQuotaLower ? quota - 10 * min(quotaStep, step) : disk - diskExcess - 10 * step
     needsOverdraft = cleans && isQuotaLower && attainable < 27 * step / 4

@@ -39,6 +39,17 @@ import Testing
     }
   }
 
+  private func blobHost(capacity: Int) throws -> TestHosts<ReplicatedStateMachine<Blobs>> {
+    let hosts = try TestHosts(hosts: 1) {
+      GroupHost($0) {
+        ReplicatedStateMachine(
+          Blobs(), codec: CommandCodec(command: Blobs.codec, output: nil), configuration: $0)
+      }
+    }
+    hosts.platform(of: 1).capacity = capacity
+    return hosts
+  }
+
   private func code(_ body: () async throws -> some Any) async -> GroupError.Code? {
     do { _ = try await body() } catch { return (error as? GroupError)?.code }
     return nil
@@ -1222,13 +1233,7 @@ import Testing
   @Test(arguments: [false, true]) func deletionsInIdleGroupsMakeRoomForAnother(restarts: Bool)
     async throws
   {
-    let hosts = try TestHosts(hosts: 1) {
-      GroupHost($0) {
-        ReplicatedStateMachine(
-          Blobs(), codec: CommandCodec(command: Blobs.codec, output: nil), configuration: $0)
-      }
-    }
-    hosts.platform(of: 1).capacity = 32 << 20
+    let hosts = try blobHost(capacity: 32 << 20)
     try await hosts.run(timeout: .seconds(1000)) {
       func fill(_ names: [String]) async throws -> Int {
         var counts = names.map { _ in 0 }
@@ -1291,13 +1296,7 @@ import Testing
   @Test(arguments: [900_000, 3_000_000]) func sleepingGroupsReleaseTheSpaceThatAWriteNeeds(
     bytes: Int
   ) async throws {
-    let hosts = try TestHosts(hosts: 1) {
-      GroupHost($0) {
-        ReplicatedStateMachine(
-          Blobs(), codec: CommandCodec(command: Blobs.codec, output: nil), configuration: $0)
-      }
-    }
-    hosts.platform(of: 1).capacity = 128 << 20
+    let hosts = try blobHost(capacity: 128 << 20)
     try await hosts.run(timeout: .seconds(1000)) {
       let names = (0..<24).map { "g\($0)" }
       for name in names { try await hosts[1].create(name, members: [1]) }
@@ -1313,6 +1312,53 @@ import Testing
         }
         try await hosts.sleep(for: .seconds(3))
       }
+    }
+  }
+
+  @Test(arguments: [4, 100]) func compressibleGroupsLeaveRoomForDeletions(ratio: Int) async throws {
+    let hosts = try blobHost(capacity: 128 << 20)
+    try await hosts.run(timeout: .seconds(1000)) {
+      let small = try await hosts[1].create("small", members: [1])
+      for key in 0..<100 { try await small.perform(Blobs.set(key, bytes: 6000)) }
+      var total = 0
+      filling: for name in (0..<40).map({ "g\($0)" }) {
+        guard let node = try? await hosts[1].create(name, members: [1]) else { break }
+        for key in 0..<16 {
+          let head = Blobs.set(key, bytes: 250_000 / ratio).array
+          let blob = Bytes(head + repeatElement(0, count: 250_000 - head.count))
+          guard (try? await node.perform(blob)) != nil else { break filling }
+          total += blob.count
+        }
+        try await hosts.sleep(for: .seconds(2))
+      }
+      // The state counts twice, for two snapshots.
+      #expect((32 << 20..<64 << 20).contains(total))
+      try await hosts.sleep(for: .seconds(30))
+      for key in 0..<100 { try await small.perform(Blobs.delete(key)) }
+    }
+  }
+
+  @Test(arguments: [false, true], [false, true])
+  func wokenGroupAdmitsNoEntryByOutdatedGrants(isLeaderFull: Bool, readsFirst: Bool) async throws {
+    try await withHosts(configure: { $0.balancesLeaders = false }) { hosts in
+      let (log, entry) = (try await hosts[1].group("a")!, Blobs.set(1, bytes: 3_000_000))
+      func leave(_ bytes: Int) async throws {
+        for id in NodeID(1)...3 where isLeaderFull || id != leader(hosts) {
+          let platform = hosts.platform(of: id)
+          platform.capacity = platform.disks.values.reduce(bytes) { $0 + $1.usedBytes }
+        }
+        try await hosts.sleep(for: .seconds(30))
+      }
+      try await leave(1 << 30)
+      try await log.append([2])
+      try await hosts.sleep(for: .seconds(5))
+      try await leave(6 << 20)
+      if readsFirst { #expect(try await entryCount(hosts[1]) == 2) }
+      let error = await #expect(throws: ReplicatedLogError.self) { try await log.append(entry) }
+      #expect(error?.mayHaveTakenEffect == false)
+      #expect(try await entryCount(hosts[1]) == 2)
+      try await leave(1 << 30)
+      try await log.append(entry)
     }
   }
 

@@ -4,6 +4,9 @@ import LogFormat
 extension Leader {
   private typealias Admission = SpaceReport.Admission
 
+  /// What a woken leader admits by outdated reports, to save a round trip. It fits in any margin.
+  private static let outdatedBytesMax = 64 << 10
+
   /// Returns why the leader or a quorum has no space for `proposal`, or `nil` if they have.
   ///
   /// Entries commit in order, so an entry that no quorum can store would block the deletions after
@@ -33,8 +36,8 @@ extension Leader {
       // A report says nothing about the entries of earlier terms that the member has yet to receive.
       let isCurrent =
         peers[i].match >= noopIndex
-        && (isResponsive(peers[i], server)
-          || isSilenceExcused(peers[i], server))
+        && (isResponsive(peers[i], server) || isSilenceExcused(peers[i], server))
+        && (!peers[i].space.isOutdated || bytesSinceWake <= Self.outdatedBytesMax)
       let isLimited = space.report.isLimited || peers[i].space.report.isLimited
       let result = isCurrent || !isLimited ? admission(by: peers[i].space) : nil
       // A member that lacks committed entries must not outvote the one that would store this entry.

@@ -48,6 +48,8 @@ struct Leader: ~Copyable {
   var quorumDeadline: Duration
   /// When the leader last woke. Its followers could not reply before that.
   var wakeTime = Duration.zero
+  /// The size of the proposals since then. Rejected ones count, so that later ones do not pass them.
+  var bytesSinceWake = 0
 
   /// Starts leading the current term by appending and replicating a no-op entry.
   ///
@@ -131,6 +133,7 @@ struct Leader: ~Copyable {
     _ proposal: Proposal, by proposer: Proposer, _ server: inout ServerState
   ) {
     space.update(server.currentSpace, lastIndex: server.log.last.index)
+    bytesSinceWake &+= proposal.bytes
     if let reason = rejectionReason(for: proposal, server) {
       if reason == .reclaimingSpace { spaceWaiter.didLackSpace(for: proposal, at: server.now) }
       return proposer.resolve(.rejected(reason), &server)

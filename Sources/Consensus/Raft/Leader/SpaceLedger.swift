@@ -8,6 +8,8 @@ struct SpaceLedger {
   private(set) var pendingBytes = 0
   /// The number of proposals without a fence, which the leader's own timers would have.
   private(set) var clientProposalCount = 0
+  /// Whether the report is from before a sleep, in which other groups may have taken the space.
+  var isOutdated = false
   /// The part of `pendingBytes` that belongs to the entries through `index`.
   private var mark: (index: LogIndex, bytes: Int) = (0, 0)
 
@@ -19,7 +21,7 @@ struct SpaceLedger {
   }
 
   mutating func update(_ report: SpaceReport, lastIndex: LogIndex) {
-    self.report = report
+    (self.report, isOutdated) = (report, false)
     guard report.applied >= mark.index else { return }
     pendingBytes = report.applied >= lastIndex ? 0 : pendingBytes - mark.bytes
     mark = (lastIndex, pendingBytes)

@@ -508,7 +508,8 @@ extension Node {
   /// See `NodeEvent.releaseSpace`. Repeated requests cause at most one snapshot in ten seconds.
   mutating func releaseSpace(endingHolds: Bool) {
     if !isReleasingSpace {
-      let isSmall = space.neededLogBytes + newestSnapshotBytes < engine.options.initialSegmentBytes
+      let bytes = max(space.neededLogBytes + newestSnapshotBytes, nextSnapshotBytes ?? 0)
+      let isSmall = bytes < engine.options.initialSegmentBytes
       space.release = (isSmall ? 0 : applied, now + .seconds(10))
       space.released = (endingHolds ? space.released.latest : 0, releasedIndex)
     }

@@ -192,7 +192,7 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
   private func requestGrant(for member: OpenMember, from host: any SharedHost)
     -> (disk: Int, cache: Int)
   {
-    grantedLiveBytes = member.node.budget.liveBytes
+    grantedLiveBytes = member.node.budget.liveBytesMax
     return host.grant(
       usedBytes: member.node.fileBytes, liveBytes: grantedLiveBytes,
       unsyncedBytes: member.node.unsyncedBytes)
@@ -339,9 +339,12 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
     guard !member.isStepping else { return member.postpone(event) }
     member.isStepping = true
     // The grant lapses during a sleep, and a fast writer can use it up before its next renewal.
-    if let sharedHost, event.canAddEntries,
+    if let sharedHost,
       member.node.isAsleep
-        || member.node.budget.liveBytes > grantedLiveBytes + member.node.budget.report.stepBytes
+        ? event.canWake
+        : event.canAddEntries
+          && member.node.budget.liveBytesMax > grantedLiveBytes
+            + member.node.budget.report.stepBytes
     {
       let capacity = requestGrant(for: member, from: sharedHost).disk
       member.postpone(exchange(&event, with: .capacityMeasured(capacity)))

@@ -118,6 +118,14 @@ final class SleepCoordinator: @unchecked Sendable {
 }
 
 extension NodeEvent {
+  /// False for the host's maintenance, which reaches thousands of sleeping nodes.
+  var canWake: Bool {
+    switch self {
+    case .capacityMeasured, .limitCache, .releaseSpace, .deadline: false
+    default: true
+    }
+  }
+
   var canAddEntries: Bool {
     switch self {
     case .propose: true

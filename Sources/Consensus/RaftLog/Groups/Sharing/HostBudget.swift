@@ -1,6 +1,6 @@
 /// Divides a host's disk space, cache memory and descriptors among its groups. Sizes are in bytes.
 ///
-/// A group *claims* its files, or its live data if that is more, as it is before a snapshot. Each
+/// A group *claims* its files, or the most that its live data can be if that is more. Each
 /// group gets a margin in proportion to its claim, so all of them become full at about the same time,
 /// and each can still delete data then. All groups share one half of the rest, and those that are awake
 /// *borrow* the other, so the grants never exceed the disk. When little is left, the host asks all
