@@ -707,7 +707,8 @@ def test_follower_without_room_for_its_own_snapshot_keeps_its_log(network):
     free = shutil.disk_usage(follower.volume).free
     (follower.volume / "ballast").write_bytes(bytes(free - 6 * MIB))
     status = start_without_room(follower, 61)
-    assert int(status["snapshot"]) == 0 and "no room" in status["detail"]
+    # A snapshot during the replay fits if it has at most 31 keys, which start at entry 2.
+    assert int(status["snapshot"]) <= 32 and "no room" in status["detail"]
     network.wait_until(lambda: follower.try_call("DBSIZE") == 61, "the follower")
 
 
