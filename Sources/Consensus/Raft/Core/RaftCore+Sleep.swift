@@ -47,7 +47,6 @@ extension RaftCore {
     withLeader { leader, server in
       leader.quorumDeadline = server.now + server.electionTimeout
       (leader.wakeTime, leader.heartbeatDeadline) = (server.now, server.now)
-      leader.bytesSinceWake = 0
       for i in leader.peers.indices { leader.peers[i].space.isOutdated = true }
       return nil
     }

@@ -11,7 +11,14 @@ extension Leader {
   ///
   /// Entries commit in order, so an entry that no quorum can store would block the deletions after
   /// it. A member outside of that quorum may run out of space.
-  func spaceRejection(of proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason? {
+  func spaceRejection(of proposal: Proposal, by proposer: Proposer, _ server: borrowing ServerState)
+    -> RejectionReason?
+  {
+    // A forwarded proposal cannot wait for the reports, which may be queued behind its retry.
+    func isAwaited(_ peer: Progress) -> Bool {
+      guard peer.space.isOutdated, case .local = proposer else { return false }
+      return peer.space.pendingBytes + proposal.bytes > Self.outdatedBytesMax
+    }
     func admission(by ledger: SpaceLedger) -> Admission? {
       var report = ledger.report
       guard report.isLimited || report.isFull else { return .accept }
@@ -37,7 +44,7 @@ extension Leader {
       let isCurrent =
         peers[i].match >= noopIndex
         && (isResponsive(peers[i], server) || isSilenceExcused(peers[i], server))
-        && (!peers[i].space.isOutdated || bytesSinceWake <= Self.outdatedBytesMax)
+        && !isAwaited(peers[i])
       let isLimited = space.report.isLimited || peers[i].space.report.isLimited
       let result = isCurrent || !isLimited ? admission(by: peers[i].space) : nil
       // A member that lacks committed entries must not outvote the one that would store this entry.
@@ -49,6 +56,9 @@ extension Leader {
       quorum.voteResult { admission(of: $0).map { $0 >= level } } == .won
     }
     if own == .accept, isAgreed(.accept) { return nil }
+    if own > .full, peers.contains(where: { isAwaited($0) && isSilenceExcused($0, server) }) {
+      return .leaderNotReady
+    }
     let levels = ([own] + peers.compactMap { admission(of: $0.id) }).filter { $0 <= own }
     switch levels.filter(isAgreed).max() ?? (own <= .full ? own : nil) {
     case nil: return .leaderNotReady

@@ -48,8 +48,6 @@ struct Leader: ~Copyable {
   var quorumDeadline: Duration
   /// When the leader last woke. Its followers could not reply before that.
   var wakeTime = Duration.zero
-  /// The size of the proposals since then. Rejected ones count, so that later ones do not pass them.
-  var bytesSinceWake = 0
 
   /// Starts leading the current term by appending and replicating a no-op entry.
   ///
@@ -105,14 +103,15 @@ struct Leader: ~Copyable {
 
   var hasUnresolvedProposals: Bool { resolvedCount < proposals.count }
 
-  func rejectionReason(for proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason?
-  {
+  func rejectionReason(
+    for proposal: Proposal, by proposer: Proposer, _ server: borrowing ServerState
+  ) -> RejectionReason? {
     if let fence = proposal.fence, fence != term { return .fenced(current: term) }
     if let transfer { return .transferring(to: transfer.target) }
     guard proposal.count > 0, proposal.bytes >= 0,
       UInt64(proposal.count) < Layout.indexMax - server.log.last.index
     else { return .malformed }
-    if let reason = spaceRejection(of: proposal, server) { return reason }
+    if let reason = spaceRejection(of: proposal, by: proposer, server) { return reason }
     if let expected = proposal.expectedLastIndex {
       // The core does not know the kinds of the entries of earlier terms until they are applied.
       guard lastDataIndex != nil || server.log.applied >= noopIndex else { return .leaderNotReady }
@@ -133,8 +132,7 @@ struct Leader: ~Copyable {
     _ proposal: Proposal, by proposer: Proposer, _ server: inout ServerState
   ) {
     space.update(server.currentSpace, lastIndex: server.log.last.index)
-    bytesSinceWake &+= proposal.bytes
-    if let reason = rejectionReason(for: proposal, server) {
+    if let reason = rejectionReason(for: proposal, by: proposer, server) {
       if reason == .reclaimingSpace { spaceWaiter.didLackSpace(for: proposal, at: server.now) }
       return proposer.resolve(.rejected(reason), &server)
     }
