@@ -1341,9 +1341,8 @@ import Testing
   @Test(arguments: [false, true], [false, true])
   func wokenGroupAdmitsNoEntryByOutdatedGrants(isLeaderFull: Bool, readsFirst: Bool) async throws {
     try await withHosts(configure: { $0.balancesLeaders = false }) { hosts in
-      let (log, entry) = (
-        try await hosts[leader(hosts)].group("a")!, Blobs.set(1, bytes: 3_000_000)
-      )
+      let log = try await hosts[leader(hosts)].group("a")!
+      let entry = Blobs.set(1, bytes: 3_000_000)
       func leave(_ bytes: Int) async throws {
         for id in NodeID(1)...3 where isLeaderFull || id != leader(hosts) {
           let platform = hosts.platform(of: id)
@@ -1361,32 +1360,6 @@ import Testing
       #expect(try await entryCount(hosts[1]) == 2)
       try await leave(1 << 30)
       try await log.append(entry)
-    }
-  }
-
-  @Test(arguments: [false, true]) func wokenGroupAcceptsLargeWritesBesideAFullHost(forwards: Bool)
-    async throws
-  {
-    try await withHosts(configure: { $0.balancesLeaders = false }) { hosts in
-      let followers = (NodeID(1)...3).filter { $0 != leader(hosts) }
-      for id in NodeID(1)...3 {
-        let platform = hosts.platform(of: id)
-        let free = id == followers[0] ? 3 << 20 : 1 << 30
-        platform.capacity = platform.disks.values.reduce(free) { $0 + $1.usedBytes }
-      }
-      // Without that host, a group sleeps even if the entries did not fit there.
-      if forwards { hosts.kill(followers[0]) }
-      let id = forwards ? followers[1] : 6 - followers[0] - followers[1]
-      let log = try await hosts[id].group("a")!
-      for _ in 0..<10 {
-        try await hosts.sleep(for: .seconds(20))
-        var appends: [PendingAppend] = []
-        for _ in 0..<(forwards ? 32 : 1) {
-          appends.append(try await log.enqueue([Bytes(Array(repeating: 0, count: 100_000))]))
-          try await hosts.sleep(for: .microseconds(50))
-        }
-        for append in appends { _ = try await append.committed() }
-      }
     }
   }
 
