@@ -78,8 +78,9 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   /// Queues entries to be appended atomically, without waiting for them to be committed.
   ///
   /// Appends from one task reach the log in the order of the calls. However, if one append fails,
-  /// later appends may still be committed. To prevent this when the failure is caused by a change
-  /// of leader, pass the current term as the `fence` of each append.
+  /// later appends may still be committed. Pass the current term as the `fence` of each append to
+  /// keep a later leader from accepting them. Within one term, an append through a follower can
+  /// still fail while its successors commit, such as just after an election.
   ///
   /// - Returns: A handle whose `committed()` method reports the outcome, including a rejection.
   public func enqueue(_ values: some Sequence<Value>, fence: Term? = nil)
