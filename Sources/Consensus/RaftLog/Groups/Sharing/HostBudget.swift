@@ -98,6 +98,10 @@ package struct HostBudget: Sendable {
     let half = Int(spare - margin * Double(weight)) / 2
     // Something always remains for a group that wakes.
     account.borrowedBytes = max(min(half / (awakeCount + 1), (half - borrowedBytes) / 2), 0)
+    // A grant can shrink after a leader has admitted entries by it, and they block their group.
+    if unsyncedBytes <= 2 * half - borrowedBytes {
+      account.borrowedBytes = max(account.borrowedBytes, unsyncedBytes)
+    }
     let share = half / groupCount + account.borrowedBytes
     return (max(claim + Int(margin * Double(claim + Self.claimBytesMin)) + share, used), cache)
   }
