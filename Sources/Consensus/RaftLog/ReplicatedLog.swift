@@ -79,8 +79,9 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   ///
   /// Appends from one task reach the log in the order of the calls. However, if one append fails,
   /// later appends may still be committed. Pass the current term as the `fence` of each append to
-  /// keep a later leader from accepting them. Within one term, an append through a follower can
-  /// still fail while its successors commit, such as just after an election.
+  /// keep a later leader from accepting them. Within one term, that leaves an append that is
+  /// rejected for its size, for lack of space or for overload, one that times out, and one whose
+  /// connection to the leader breaks.
   ///
   /// - Returns: A handle whose `committed()` method reports the outcome, including a rejection.
   public func enqueue(_ values: some Sequence<Value>, fence: Term? = nil)

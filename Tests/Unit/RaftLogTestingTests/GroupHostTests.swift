@@ -1338,10 +1338,11 @@ import Testing
     }
   }
 
-  @Test(arguments: [false, true], [false, true])
-  func wokenGroupAdmitsNoEntryByOutdatedGrants(isLeaderFull: Bool, readsFirst: Bool) async throws {
+  @Test(arguments: [(false, false), (false, true), (true, false), (true, true)], [false, true])
+  func wokenGroupAdmitsNoEntryByOutdatedGrants(_ setup: (Bool, Bool), forwards: Bool) async throws {
+    let (isLeaderFull, readsFirst) = setup
     try await withHosts(configure: { $0.balancesLeaders = false }) { hosts in
-      let log = try await hosts[leader(hosts)].group("a")!
+      let log = try await hosts[forwards ? leader(hosts) % 3 + 1 : leader(hosts)].group("a")!
       let entry = Blobs.set(1, bytes: 3_000_000)
       func leave(_ bytes: Int) async throws {
         for id in NodeID(1)...3 where isLeaderFull || id != leader(hosts) {

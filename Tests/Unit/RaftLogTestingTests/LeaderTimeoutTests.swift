@@ -156,4 +156,38 @@ import Testing
       }
     }
   }
+
+  /// With a quota, a new leader rejects proposals until it has the space reports of a quorum.
+  @Test(arguments: [2, 20], UInt64(1)...10)
+  func appendsThroughAFollowerLeaveNoGapAfterAnElection(milliseconds: Int, seed: UInt64)
+    async throws
+  {
+    let cluster = try TestCluster(seed: seed) {
+      var configuration = $0
+      configuration.options.engine.bytesMax = 1 << 30
+      return ReplicatedLog<Bytes>(configuration: configuration)
+    }
+    let delay = Duration.milliseconds(milliseconds)
+    cluster.setRoundTripDelay(delay)
+    try await cluster.run {
+      try await cluster[1].append([0])
+      try await cluster.sleep(for: .seconds(5))
+      let leader = try await cluster[1].status()!.leader!
+      try await cluster[leader].append([0])
+      let followers = (NodeID(1)...3).filter { $0 != leader }
+      let log = cluster[followers[1]]
+      cluster.start { try await cluster[leader].transferLeadership(to: followers[0]) }
+      for await leadership in log.leadership where leadership.leader == followers[0] {
+        var appends: [PendingAppend] = []
+        for _ in 0..<12 {
+          appends.append(try await log.enqueue([Bytes([1])], fence: leadership.term))
+          try await cluster.sleep(for: delay / 4 + .microseconds(300))
+        }
+        var indices: [LogIndex] = []
+        for append in appends { indices.append(try await append.committed()) }
+        #expect(indices == indices.sorted())
+        break
+      }
+    }
+  }
 }

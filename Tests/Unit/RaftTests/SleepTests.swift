@@ -39,11 +39,31 @@ import Testing
     #expect(outcome(of: 100_000, on: 1, in: cluster) == nil)
   }
 
-  /// On a slow link, the leader can sleep again while each retry arrives.
-  @Test func forwardedProposalDoesNotWait() throws {
+  /// On a slow link, the leader would otherwise sleep again before each retry has arrived.
+  @Test(arguments: [false, true]) func leaderStaysAwakeForARetry(retries: Bool) throws {
     let cluster = try makeCluster()
     let request = cluster.propose(2, bytes: 100_000)
     cluster.advanceTime(.milliseconds(100))
-    #expect(cluster.outcome(2, request) == .done(LogPosition(term: 1, index: 2)))
+    #expect(cluster.outcome(2, request) == .rejected(.leaderNotReady))
+    cluster.advanceTime(.seconds(20))
+    cluster.step(1, .sleep)
+    #expect(cluster.node(1).deadline != nil)
+    let retry = retries ? cluster.propose(2, bytes: 100_000) : nil
+    cluster.advanceTime(.seconds(retries ? 1 : 11))
+    if let retry { #expect(cluster.outcome(2, retry) == .done(LogPosition(term: 1, index: 2))) }
+    cluster.step(1, .sleep)
+    #expect(cluster.node(1).deadline == nil)
+  }
+
+  @Test func forwardedProposalsDoNotPassOneThatWillBeRetried() throws {
+    let cluster = try makeCluster()
+    let requests = [100_000, 1, 1].map { cluster.propose(2, bytes: $0) }
+    cluster.advanceTime(.milliseconds(100))
+    #expect(requests.allSatisfy { cluster.outcome(2, $0) == .rejected(.leaderNotReady) })
+    let retries = [100_000, 1, 1].map { cluster.propose(2, bytes: $0) }
+    cluster.advanceTime(.milliseconds(100))
+    #expect(
+      retries.map { cluster.outcome(2, $0) }
+        == (2...4).map { .done(LogPosition(term: 1, index: $0)) })
   }
 }

@@ -17,6 +17,7 @@ extension RaftCore {
     case .leader(let leader):
       return server.log.commit < server.log.last.index || leader.transfer != nil
         || leader.reads.oldestArrival != nil || leader.commitDeadline != nil
+        || leader.expectedRetries.values.contains { [now = server.now] in now < $0.deadline }
     case .preCandidate: return false
     default: return true
     }

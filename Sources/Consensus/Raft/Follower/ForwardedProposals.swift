@@ -4,7 +4,8 @@ import LogFormat
 ///
 /// Each proposal is sent once and resolved once. If no reply arrives, the outcome is `unknown`. The
 /// proposal is not retried, because the leader may have appended it. The leader uses sequence
-/// numbers to discard duplicate messages.
+/// numbers to discard duplicate messages. The follower skips a number after each rejection, so a
+/// proposal with the next number was sent without knowledge of it; see `ExpectedRetry`.
 struct ForwardedProposals {
   private struct PendingProposal {
     var id: RequestID
@@ -39,6 +40,8 @@ struct ForwardedProposals {
     lastSequence += 1
     return lastSequence
   }
+
+  mutating func skipSequence() { lastSequence += 1 }
 
   func wereSent(to peer: NodeID) -> Bool { leader == peer }
 
@@ -109,6 +112,7 @@ extension ServerState {
       effects.append(.protocolViolation(leader, violation))
       return resolve(reply.id, .unknown)
     }
+    if case .rejected = reply.outcome { forwardedProposals.skipSequence() }
     resolve(reply.id, reply.outcome)
   }
 
@@ -151,6 +155,15 @@ struct Forwarder: Hashable {
   var boot: Boot
 }
 
+/// A forwarded proposal that the leader could not accept yet, and that the follower will send again.
+///
+/// The proposals that are in flight behind it get the same answer, so that the retries keep their
+/// order. The leader also stays awake, or each retry on a slow link would find its reports outdated.
+struct ExpectedRetry {
+  var reason: RejectionReason
+  var deadline: Duration
+}
+
 /// The forwarded proposals that a node received in the last term in which it was the leader.
 struct FormerLeadership {
   let term: Term
@@ -172,7 +185,8 @@ extension Leader {
     _ request: ProposeRequest, from node: NodeID, _ server: inout ServerState
   ) {
     let forwarder = Forwarder(node: node, boot: request.boot)
-    guard request.sequence > forwardedSequences[forwarder] ?? 0 else { return }
+    let previous = forwardedSequences[forwarder] ?? 0
+    guard request.sequence > previous else { return }
     let proposer = Proposer.follower(node, request.proposal.id, request.boot)
     guard forwardedSequences[forwarder] != nil || canTrackAnotherBoot(of: node) else {
       // The leader has reached `trackedBootsMax` for this node and cannot record the sequence
@@ -184,10 +198,28 @@ extension Leader {
     guard peerIndex(of: node) != nil else {
       return proposer.resolve(.rejected(.notLeader(hint: nil)), &server)
     }
-    propose(request.proposal, by: proposer, &server)
+    if let retry = expectedRetries[forwarder], request.sequence == previous + 1 {
+      return proposer.resolve(.rejected(retry.reason), &server)
+    }
+    switch propose(request.proposal, by: proposer, &server) {
+    case let reason? where reason.isTemporary:
+      let deadline = server.now + server.options.electionTimeoutMax
+      expectedRetries[forwarder] = ExpectedRetry(reason: reason, deadline: deadline)
+    default: expectedRetries[forwarder] = nil
+    }
   }
 
   private func canTrackAnotherBoot(of node: NodeID) -> Bool {
     forwardedSequences.keys.count { $0.node == node } < Self.trackedBootsMax
+  }
+}
+
+extension RejectionReason {
+  /// Whether a leader's rejection ends by itself, so that the proposer waits and tries again.
+  fileprivate var isTemporary: Bool {
+    switch self {
+    case .leaderNotReady, .transferring, .reclaimingSpace: true
+    default: false
+    }
   }
 }

@@ -11,13 +11,9 @@ extension Leader {
   ///
   /// Entries commit in order, so an entry that no quorum can store would block the deletions after
   /// it. A member outside of that quorum may run out of space.
-  func spaceRejection(of proposal: Proposal, by proposer: Proposer, _ server: borrowing ServerState)
-    -> RejectionReason?
-  {
-    // A forwarded proposal cannot wait for the reports, which may be queued behind its retry.
+  func spaceRejection(of proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason? {
     func isAwaited(_ peer: Progress) -> Bool {
-      guard peer.space.isOutdated, case .local = proposer else { return false }
-      return peer.space.pendingBytes + proposal.bytes > Self.outdatedBytesMax
+      peer.space.isOutdated && peer.space.pendingBytes + proposal.bytes > Self.outdatedBytesMax
     }
     func admission(by ledger: SpaceLedger) -> Admission? {
       var report = ledger.report

@@ -42,6 +42,8 @@ struct Leader: ~Copyable {
   var isLeaseRevoked = false
   /// The highest sequence number received from each forwarder, used to drop duplicate proposals.
   var forwardedSequences: [Forwarder: UInt64] = [:]
+  /// The forwarders whose last proposal will be retried.
+  var expectedRetries: [Forwarder: ExpectedRetry] = [:]
   var heartbeatDeadline: Duration
   /// The time of the scheduled commit index broadcast, if any.
   var commitDeadline: Duration?
@@ -103,15 +105,14 @@ struct Leader: ~Copyable {
 
   var hasUnresolvedProposals: Bool { resolvedCount < proposals.count }
 
-  func rejectionReason(
-    for proposal: Proposal, by proposer: Proposer, _ server: borrowing ServerState
-  ) -> RejectionReason? {
+  func rejectionReason(for proposal: Proposal, _ server: borrowing ServerState) -> RejectionReason?
+  {
     if let fence = proposal.fence, fence != term { return .fenced(current: term) }
     if let transfer { return .transferring(to: transfer.target) }
     guard proposal.count > 0, proposal.bytes >= 0,
       UInt64(proposal.count) < Layout.indexMax - server.log.last.index
     else { return .malformed }
-    if let reason = spaceRejection(of: proposal, by: proposer, server) { return reason }
+    if let reason = spaceRejection(of: proposal, server) { return reason }
     if let expected = proposal.expectedLastIndex {
       // The core does not know the kinds of the entries of earlier terms until they are applied.
       guard lastDataIndex != nil || server.log.applied >= noopIndex else { return .leaderNotReady }
@@ -128,16 +129,18 @@ struct Leader: ~Copyable {
     return nil
   }
 
+  /// Appends a proposal, or rejects it and returns the reason.
+  @discardableResult
   mutating func propose(
     _ proposal: Proposal, by proposer: Proposer, _ server: inout ServerState
-  ) {
+  ) -> RejectionReason? {
     space.update(server.currentSpace, lastIndex: server.log.last.index)
-    if let reason = rejectionReason(for: proposal, by: proposer, server) {
-      if reason == .reclaimingSpace { spaceWaiter.didLackSpace(for: proposal, at: server.now) }
-      return proposer.resolve(.rejected(reason), &server)
-    }
-    if spaceWaiter.delays(proposal, at: server.now) {
-      return proposer.resolve(.rejected(.reclaimingSpace), &server)
+    var reason = rejectionReason(for: proposal, server)
+    if reason == .reclaimingSpace { spaceWaiter.didLackSpace(for: proposal, at: server.now) }
+    if reason == nil, spaceWaiter.delays(proposal, at: server.now) { reason = .reclaimingSpace }
+    if let reason {
+      proposer.resolve(.rejected(reason), &server)
+      return reason
     }
     let last = server.log.last.index + LogIndex(proposal.count)
     proposals.append(PendingProposal(proposer: proposer, last: last, bytes: proposal.bytes))
@@ -148,6 +151,7 @@ struct Leader: ~Copyable {
     for i in peers.indices { peers[i].space.reserve(proposal) }
     append(proposal.count, bytes: proposal.bytes, from: proposer.origin, &server)
     replicateAll(&server)
+    return nil
   }
 
   /// Appends `count` entries in the leader's term.

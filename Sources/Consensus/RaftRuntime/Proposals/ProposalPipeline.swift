@@ -18,9 +18,6 @@ final class ProposalPipeline: @unchecked Sendable {
   private var batchTimer = TimerCoalescer()
   private var requests = PendingRequests()
   private var leaderWait: LeaderWait
-  /// The conditional batch that is in flight. Later batches wait for it, because a new leader can
-  /// accept them before it can check the condition. The batch could then not be retried in order.
-  private var conditionalBatch: RequestID?
   private var isRetryScheduled = false
   /// Delays rejections. Otherwise a caller that retries immediately could keep the event loop from
   /// processing the events that would let the request succeed.
@@ -62,7 +59,7 @@ final class ProposalPipeline: @unchecked Sendable {
     guard !isProposing, !isShutDown else { return }
     isProposing = true
     defer { isProposing = false }
-    while !leaderWait.isPaused, conditionalBatch == nil {
+    while !leaderWait.isPaused {
       let (countMin, deadline): (Int, Duration?)
       switch batching.wait(at: host.now) {
       case .ready: (countMin, deadline) = (1, nil)
@@ -103,7 +100,6 @@ final class ProposalPipeline: @unchecked Sendable {
     }
     batching.batchProposed(batch.count, at: host.now)
     let id = requests.register(batch, at: host.now)
-    if batch.options.expectedLastIndex != nil { conditionalBatch = id }
     context.step(.propose(id, batch.payloads, batch.options))
   }
 
@@ -116,7 +112,6 @@ final class ProposalPipeline: @unchecked Sendable {
   /// Reports the outcome of a proposal, a membership change or a leadership transfer.
   func resolve(_ id: RequestID, _ outcome: RequestOutcome, context: some NodeContext) {
     if let (batch, proposedAt) = requests.removeBatch(id) {
-      if id == conditionalBatch { conditionalBatch = nil }
       batching.batchCompleted(
         batch.count, proposedAt: proposedAt, queued: queue.count, at: host.now)
       resolve(batch, outcome, context: context)
