@@ -66,4 +66,18 @@ import Testing
       retries.map { cluster.outcome(2, $0) }
         == (2...4).map { .done(LogPosition(term: 1, index: $0)) })
   }
+
+  @Test func finalRejectionDoesNotLetAProposalPass() throws {
+    let cluster = try makeCluster()
+    var conditional = Proposal(id: RequestID(rawValue: 1000), count: 1, bytes: 1)
+    conditional.expectedLastIndex = 7
+    cluster.step(2, .propose(conditional))
+    _ = cluster.propose(2, bytes: 100_000)
+    cluster.deliver { $0.to == 1 }
+    cluster.deliverOne { if case .proposeReply = $0.message { true } else { false } }
+    #expect(cluster.outcome(2, conditional.id) == .rejected(.unexpectedIndex(last: 0)))
+    let last = cluster.propose(2, bytes: 1)
+    cluster.advanceTime(.milliseconds(100))
+    #expect(cluster.outcome(2, last) == .rejected(.leaderNotReady))
+  }
 }

@@ -4,8 +4,8 @@ import LogFormat
 ///
 /// Each proposal is sent once and resolved once. If no reply arrives, the outcome is `unknown`. The
 /// proposal is not retried, because the leader may have appended it. The leader uses sequence
-/// numbers to discard duplicate messages. The follower skips a number after each rejection, so a
-/// proposal with the next number was sent without knowledge of it; see `ExpectedRetry`.
+/// numbers to discard duplicate messages. The follower skips a number after a temporary rejection, so
+/// a proposal with the next number was sent without knowledge of it; see `ExpectedRetry`.
 struct ForwardedProposals {
   private struct PendingProposal {
     var id: RequestID
@@ -112,7 +112,9 @@ extension ServerState {
       effects.append(.protocolViolation(leader, violation))
       return resolve(reply.id, .unknown)
     }
-    if case .rejected = reply.outcome { forwardedProposals.skipSequence() }
+    if case .rejected(let reason) = reply.outcome, reason.isTemporary {
+      forwardedProposals.skipSequence()
+    }
     resolve(reply.id, reply.outcome)
   }
 
@@ -218,7 +220,7 @@ extension RejectionReason {
   /// Whether a leader's rejection ends by itself, so that the proposer waits and tries again.
   fileprivate var isTemporary: Bool {
     switch self {
-    case .leaderNotReady, .transferring, .reclaimingSpace: true
+    case .notLeader, .leaderNotReady, .transferring, .reclaimingSpace: true
     default: false
     }
   }

@@ -329,7 +329,7 @@ public struct ProposeRequest: Hashable, Sendable {
   /// The follower's boot. Request IDs and sequence numbers are unique only within a boot.
   public var boot: Boot
   /// A number that increases with each forwarded proposal. The leader uses it to drop duplicate and
-  /// reordered requests. It skips a value once the follower has learned of a rejection.
+  /// reordered requests. It skips a value once the follower has learned that it must retry.
   public var sequence: UInt64
 
   /// Creates a request that forwards `proposal`.
