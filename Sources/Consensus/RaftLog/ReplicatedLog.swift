@@ -78,10 +78,8 @@ public final class ReplicatedLog<Value: Sendable>: ClusterNode, @unchecked Senda
   /// Queues entries to be appended atomically, without waiting for them to be committed.
   ///
   /// Appends from one task reach the log in the order of the calls. However, if one append fails,
-  /// later appends may still be committed. Pass the current term as the `fence` of each append to
-  /// keep a later leader from accepting them. Within one term, that leaves an append that is
-  /// rejected for its size, for lack of space or for overload, one that times out, and one whose
-  /// connection to the leader breaks.
+  /// later appends may still be committed. To prevent this when the failure is caused by a change
+  /// of leader, pass the term of this node's `leadership` as the `fence` of each append.
   ///
   /// - Returns: A handle whose `committed()` method reports the outcome, including a rejection.
   public func enqueue(_ values: some Sequence<Value>, fence: Term? = nil)
