@@ -179,9 +179,8 @@ struct FormerLeadership {
 }
 
 extension Leader {
-  /// The maximum number of boots that the leader tracks per node. Bounds memory use if a faulty
-  /// peer fabricates boots.
-  static let trackedBootsMax = 256
+  /// The number of boots that the leader tracks per node.
+  private static let trackedBootsMax = 4
 
   mutating func receive(
     _ request: ProposeRequest, from node: NodeID, _ server: inout ServerState
@@ -190,10 +189,8 @@ extension Leader {
     let previous = forwardedSequences[forwarder] ?? 0
     guard request.sequence > previous else { return }
     let proposer = Proposer.follower(node, request.proposal.id, request.boot)
-    guard forwardedSequences[forwarder] != nil || canTrackAnotherBoot(of: node) else {
-      // The leader has reached `trackedBootsMax` for this node and cannot record the sequence
-      // number. It could not detect a duplicate of this proposal, so it must not append the
-      // entries.
+    guard previous > 0 || makeRoom(for: forwarder) else {
+      // This may be a duplicate from a boot that the leader has forgotten.
       return proposer.resolve(.unknown, &server)
     }
     forwardedSequences[forwarder] = request.sequence
@@ -211,8 +208,18 @@ extension Leader {
     }
   }
 
-  private func canTrackAnotherBoot(of node: NodeID) -> Bool {
-    forwardedSequences.keys.count { $0.node == node } < Self.trackedBootsMax
+  /// Returns whether the leader can track another boot. At the limit, only the node's current boot
+  /// replaces an earlier one, which has ended and so never returns to the table.
+  private mutating func makeRoom(for forwarder: Forwarder) -> Bool {
+    let tracked = forwardedSequences.keys.filter { $0.node == forwarder.node }
+    guard tracked.count >= Self.trackedBootsMax else { return true }
+    guard progress(of: forwarder.node)?.epoch.boot == forwarder.boot,
+      let oldest = tracked.min(by: {
+        ($0.boot.counter, $0.boot.random) < ($1.boot.counter, $1.boot.random)
+      })
+    else { return false }
+    (forwardedSequences[oldest], expectedRetries[oldest]) = (nil, nil)
+    return true
   }
 }
 

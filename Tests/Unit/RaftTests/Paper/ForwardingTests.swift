@@ -168,6 +168,23 @@ import Testing
     }
   }
 
+  @Test func followerForwardsAfterAnyNumberOfRestartsInOneTerm() throws {
+    let cluster = CoreCluster(voters: 3)
+    try cluster.elect(1)
+    var packets: [CorePacket] = []
+    for index in LogIndex(2)...300 {
+      let request = cluster.propose(2)
+      packets += cluster.inFlight.filter { isProposal($0.envelope) }
+      cluster.deliver()
+      try #require(cluster.outcome(2, request) == .done(LogPosition(term: 1, index: index)))
+      cluster.crash(2)
+      cluster.start(2)
+      cluster.advanceTime(.milliseconds(100))
+    }
+    for duplicate in packets { cluster.deliver(duplicate) }
+    #expect(packets.count == 299 && cluster[1].last.index == 300 && cluster.violation == nil)
+  }
+
   /// To detect duplicate proposals, the leader keeps state for each boot of a peer. It limits the
   /// number of boots per peer, so that a peer that sends made-up boots can neither exhaust the
   /// leader's memory nor block the proposals of other peers.
