@@ -134,9 +134,9 @@ def each_retention_limit_trims_existing_and_new_records(cluster):
 
 
 def old_records_are_trimmed_on_an_idle_cluster(cluster):
-    cluster[1].call("XRETENTION", "SET", "s", "MKSTREAM", "MAXAGE", 3600)
+    cluster[1].call("XRETENTION", "SET", "s", "MKSTREAM", "MAXAGE", 60)
     start = now()
-    for age in (2 * HOUR, HOUR - 200, HOUR - 400, 0):
+    for age in (2 * HOUR, 60_000 - 200, 60_000 - 400, 0):
         cluster[2].call("XADD", "s", start - age, "f", "v")
     wait_for(cluster[3], 1, "XLEN", "s")
     assert now() >= start + 400
