@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what the tests need, builds in release mode, and runs the Swift and integration tests.
 #
-#   Tests/run.sh               the default tier: every feature once, in about nine minutes after the build
+#   Tests/run.sh               the default tier: every feature once, in about seven minutes after the build
 #   Tests/run.sh --extended    all tests, with larger workloads; the S3 tests need micromamba
 #   Tests/run.sh --part=K/N    also the slow tests and every Nth short extended test, from the Kth
 #   Tests/run.sh --seed=N      repeats the random choices of an earlier run
@@ -50,6 +50,11 @@ skipped=$listening
 [ $tier = extended ] || skipped+='|(StorageExploration|RepairExploration|ReaderComparison)Tests'
 "${swift_test[@]}" --skip "$skipped"
 
-step "integration tests"
-Tests/Integration/run.sh "$@"
+# The quick tests mostly wait for timers and disks. The others can each use all cores.
+step "quick integration tests, in parallel"
+Tests/Integration/run.sh --numprocesses=4 --dist=loadgroup -m "not slow and not extended" "$@"
+if [ $tier = extended ]; then
+  step "slow and extended integration tests"
+  Tests/Integration/run.sh -m "slow or extended" "$@"
+fi
 step "all tests passed"

@@ -54,7 +54,9 @@ def pytest_addoption(parser):
     add("--soak-faults", metavar="A,B+C", help="run only these rounds of the soak test")
     add("--worst-cases", type=re.compile, metavar="REGEX", help="run only the matching worst cases")
     add("--worst-scale", type=fraction, default=1, help="size of the worst cases, from 0.001 to 1")
-    add("--seed", type=positive, default=random.randrange(1, 1 << 30), help="random by default")
+    # Parallel workers inherit the environment, so they all use the seed that is reported.
+    seed = os.environ.setdefault("PYTEST_SEED", str(random.randrange(1, 1 << 30)))
+    add("--seed", type=positive, default=seed, help="random by default")
 
 
 def pytest_report_header(config):

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from harness.process import REPOSITORY, raftlog, run
 from harness.toolchain import build_program
 
@@ -13,6 +15,7 @@ def build_guide(package):
     return build_program("LogGuide", source, "LogStorage", package)
 
 
+@pytest.mark.xdist_group("build")
 def test_guide_program_keeps_its_state_and_works_with_the_tools(scratch):
     program = build_guide(scratch / "package")
     for balance in ("5", "10", "15"):

@@ -151,6 +151,7 @@ def test_shell_commands():
     ],
     ids=["standalone", "replicated"],
 )
+@pytest.mark.xdist_group("build")
 def test_swift_program_keeps_its_state_across_runs(scratch, heading, first_output, second_output):
     package = scratch / "package"
     (package / "Sources/App").mkdir(parents=True)
