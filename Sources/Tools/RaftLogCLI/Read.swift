@@ -146,13 +146,20 @@ struct Read: RaftlogCommand {
         try output.flush()
         // Continue after a repack. A truncation would have replaced the last entry.
         guard error.storageError?.wasDeletedByWriter == true, let lastEntry,
-          let current = LogView(try StableScan(directory, pause: { Pause.milliseconds(20) })),
-          current.firstIndex <= next,
-          current.entry(at: lastEntry.index) == lastEntry
+          let current = try rescan(directory, containing: lastEntry), current.firstIndex <= next
         else { throw error }
         (view, last) = (current, min(last, lastEntry.index))
       }
     }
+  }
+
+  /// Tries several times, because the next repack can delete the entry's file right after a scan.
+  private func rescan(_ directory: POSIXDirectory, containing entry: Entry) throws -> LogView? {
+    for _ in 0..<5 {
+      let view = LogView(try StableScan(directory, pause: { Pause.milliseconds(20) }))
+      if let found = view?.entry(at: entry.index) { return found == entry ? view : nil }
+    }
+    return nil
   }
 
   private func tail(_ view: LogView, from first: LogIndex, _ directory: POSIXDirectory) throws {
