@@ -1,5 +1,6 @@
 """Nodes are replaced, or move to another address."""
 
+import os
 import shutil
 import tempfile
 import time
@@ -77,10 +78,12 @@ def test_learner_is_replaced_with_a_learner(cluster):
     assert members == {voter.id: "voter", new.id: "learner"}
 
 
-def test_removed_node_does_not_hide_the_successor_with_its_id(cluster):
+@pytest.mark.parametrize("size", [1, 3 << 20])
+def test_removed_node_does_not_hide_the_successor_with_its_id(cluster, size):
     leader = cluster.start().leader()
     stale, removed = (node for node in cluster if node is not leader)
     stale.stop()
+    cluster.wait_until(lambda: leader.try_call("SET", "missed", os.urandom(size)), "a write")
     interim, successor = Node(cluster, 4), Node(cluster, 5)
     successor.id = removed.id
     for old, new in (removed, interim), (interim, successor):
@@ -91,6 +94,15 @@ def test_removed_node_does_not_hide_the_successor_with_its_id(cluster):
     stale.start()
     cluster.nodes = [stale, successor]
     cluster.wait_until(lambda: stale.try_call("SET", "key", 1), "a write")
+
+
+def test_new_node_receives_an_entry_that_takes_longer_than_its_election_timeout(network):
+    leader, new = network.create(2).nodes
+    leader.start(peers=[leader])
+    network.wait_until(lambda: leader.try_call("SET", "key", os.urandom(3 << 20)), "a leader")
+    network.shape(bytes_per_second=1 << 20)
+    new.start("--join", leader.peer_address, peers=[new])
+    raftlog("members", "add", new.member, "--at", leader.client_address)
 
 
 def test_distant_learner_is_accepted_under_writes(network):

@@ -371,8 +371,7 @@ extension PeerManager: PeerDelegate {
   }
 
   func isUnlistedLeader(_ peer: PeerIdentity) -> Bool {
-    guard let member, member.node.incarnation(of: peer.id) == nil else { return false }
-    return member.node.status.leader == peer.id
+    member?.node.isLastLeader(peer.id, peer.incarnation) ?? false
   }
 
   func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {
