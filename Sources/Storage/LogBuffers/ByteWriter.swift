@@ -123,8 +123,15 @@ package struct ByteWriter: ~Copyable {
     self.count = count
   }
 
-  /// Returns the written bytes without copying them.
-  package consuming func finish() -> Bytes { Bytes(storage: storage, start: 0, count: count) }
+  /// Returns the written bytes, and copies them only to release a large buffer that is mostly unused.
+  ///
+  /// Compression leaves such buffers, and those who keep the result count only its length.
+  package consuming func finish() -> Bytes {
+    guard storage.capacity <= 16 << 10 || storage.capacity <= 4 * count else {
+      return Bytes(copying: span)
+    }
+    return Bytes(storage: storage, start: 0, count: count)
+  }
 }
 
 extension UInt64 {

@@ -135,6 +135,13 @@ struct ByteWriterTests {
     #expect(bytes.array == [1])
   }
 
+  @Test(arguments: [0, 100, 4096, 300_000]) func resultDoesNotRetainAnUnusedBuffer(count: Int) {
+    var writer = ByteWriter(capacity: 4 << 20)
+    writer.fill(7, count: count)
+    let bytes = writer.finish()
+    #expect(bytes.capacity <= 2 * count + 64 && bytes.array == Array(repeating: 7, count: count))
+  }
+
   @Test func rangeChecksumMatchesReference() {
     var writer = ByteWriter(capacity: 64)
     writer.fill(0x11, count: 10)
