@@ -87,7 +87,7 @@ package struct SegmentReadRequest: Sendable {
       }
       return result
     } catch let error as StorageError where error.isNotFound {
-      throw LogError(.trimmed, "entry \(first) was trimmed during the read")
+      throw LogError(.trimmed, "the file with entry \(first) is missing, or was just trimmed")
     } catch {
       if error is LogError, let salvaged = try? salvage(in: directory) { return [salvaged] }
       throw LogError(wrapping: error)
