@@ -117,8 +117,6 @@ package protocol PeerDelegate: AnyObject, Sendable {
   func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError)
   /// Returns true if this node's configuration has a member with the peer's ID and incarnation.
   func isMember(_ peer: PeerIdentity) -> Bool
-  /// Returns true if the peer is this node's last leader, which its configuration may not list yet.
-  func isUnlistedLeader(_ peer: PeerIdentity) -> Bool
   /// The group ID that packets must have, or nil while the node accepts no packets.
   var acceptedGroup: UID? { get }
   /// Processes a packet from the peer with the given incarnation.

@@ -1,11 +1,12 @@
 """One bit flips on the disk of a running node."""
 
+import os
 import re
 
 import pytest
 import redis
 
-from harness.cluster import Workload, client_addresses
+from harness.cluster import Node, Workload, client_addresses
 from harness.faults import flip_bits
 from harness.process import Exit, raftlog
 
@@ -110,3 +111,23 @@ def test_verify_names_corrupt_snapshot_and_its_fallback(cluster):
 
     flip_bits(newest, offset)
     node.log.verify()
+
+
+def test_sole_voter_gets_large_entries_from_a_learner_that_it_has_forgotten(cluster):
+    voter, learner = cluster.nodes = [Node(cluster, 1), Node(cluster, 2)]
+    voter.start(peers=[voter])
+    learner.start("--join", voter.peer_address, peers=[learner])
+    value = os.urandom(3 << 19).hex()
+    cluster.wait_until(lambda: voter.try_call("SET", "large", value), "a leader")
+    raftlog("members", "add", learner.member, "--learner", "--at", voter.client_address)
+    cluster.converge()
+    learner.stop()
+    voter.call("SET", "late", "acknowledged")
+    voter.stop()
+    for text in learner.peer_address.encode(), value[:64].encode():
+        (file,) = (file for file in voter.log.segments() if text in file.read_bytes())
+        flip_bits(file, file.read_bytes().index(text))
+    voter.start(peers=[voter])
+    learner.start(peers=[learner])
+    cluster.wait_until(lambda: voter.try_call("GET", "late"), "the repair")
+    assert voter.call("GET", "large") == value

@@ -15,7 +15,6 @@ import Testing
     var handshakeError: HandshakeError?
     var violation: ProtocolViolation?
     var members: Set<NodeID> = [2]
-    var leader: NodeID?
     private(set) var packets: [Packet] = []
     private(set) var disconnectedPeers: [NodeID] = []
     private(set) var partialFrameSenders: [NodeID] = []
@@ -40,7 +39,6 @@ import Testing
       if let handshakeError { throw handshakeError }
     }
     override func isMember(_ peer: PeerIdentity) -> Bool { members.contains(peer.id) }
-    override func isUnlistedLeader(_ peer: PeerIdentity) -> Bool { peer.id == leader }
     override func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {
       packets.append(packet)
       if let violation { throw violation }
@@ -230,7 +228,7 @@ import Testing
     #expect(channels[2].isActive, "no other sender is waiting")
   }
 
-  @Test func hugeFrameOfANonMemberIsSkippedUnlessItLeads() throws {
+  @Test func hugeFrameOfANonMemberIsSkippedUnlessItIsOfThisCluster() throws {
     let node = Node()
     let channel = try node.accept()
     try channel.receive(.hello(hello(8).encoded))
@@ -241,7 +239,9 @@ import Testing
     try channel.writeInbound(input.readSlice(length: 5000)!)
     try channel.writeInbound(input)
     #expect(channel.isActive && node.packets.count == 1)
-    node.leader = 8
+    var joined = hello(8)
+    (joined.identity.group, joined.identity.isBootstrapped) = (node.acceptedGroup, true)
+    try channel.receive(.hello(joined.encoded))
     try channel.receive(.packet(junk))
     #expect(!channel.isActive, "the frame is decoded, and is invalid")
   }

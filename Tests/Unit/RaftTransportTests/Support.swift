@@ -49,7 +49,6 @@ class StubPeerDelegate: PeerDelegate, @unchecked Sendable {
 
   func handshakeReply(to hello: Hello) -> Hello { self.hello }
   func isMember(_ peer: PeerIdentity) -> Bool { true }
-  func isUnlistedLeader(_ peer: PeerIdentity) -> Bool { false }
   func validateHandshake(inbound hello: Hello) throws(HandshakeError) {}
   func validateHandshake(_ hello: Hello, at address: PeerAddress) throws(HandshakeError) {}
   func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {}

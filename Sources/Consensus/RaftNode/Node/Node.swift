@@ -79,8 +79,8 @@ package struct Node: ~Copyable {
   private var isClosing = false
   /// Whether a peer has reported a rollback during this boot.
   private var isRollbackKnown = false
-  /// The last leader that this node has followed, which an outdated configuration may not list.
-  private var lastLeader: (id: NodeID, incarnation: UID)?
+  /// The incarnation of this node's last leader, which an outdated configuration may not list.
+  private var lastLeader: UID?
   /// An empty array for the core's effects, whose capacity saves an allocation in each step.
   private var coreEffects: [Effect] = []
 
@@ -260,9 +260,10 @@ package struct Node: ~Copyable {
       step(.rolledBack)
       if wasSoleVoter { step(.stop(.outdatedSoleVoter)) }
     case .receivedPartialMessage(let peer, let incarnation):
-      if core.incarnation(of: peer) == incarnation || isLastLeader(peer, incarnation) {
+      if core.incarnation(of: peer) == incarnation || lastLeader == incarnation {
         step(.receivedPartialMessage(peer))
       }
+    case .handshakeCompleted(let peer): repairer.didHear(from: peer, state.core)
     case .unreachable(let peer): step(.unreachable(peer))
     case .reconnectionFailed(let peer): step(.reconnectionFailed(peer))
     case .stateMachineFailed(let fault): step(.stop(.stateMachine(fault)))
@@ -405,7 +406,7 @@ package struct Node: ~Copyable {
     case .append:
       step(.received(packet.envelope), with: .packet(packet))
       guard packet.envelope.term == term, core.leaderHint == peer else { return }
-      lastLeader = (peer, incarnation)
+      lastLeader = incarnation
       clock.follow(packet.clock, at: now)
     default:
       step(.received(packet.envelope), with: .packet(packet))
@@ -544,9 +545,6 @@ extension Node {
   package var mayHaveOutdatedConfiguration: Bool { core.mayHaveOutdatedConfiguration }
   /// Returns the incarnation of a member in the active configuration, or `nil` for a non-member.
   package func incarnation(of id: NodeID) -> UID? { core.incarnation(of: id) }
-  package func isLastLeader(_ id: NodeID, _ incarnation: UID) -> Bool {
-    lastLeader?.id == id && lastLeader?.incarnation == incarnation
-  }
   /// The log index of the active configuration.
   package var configurationIndex: LogIndex { core.configurationIndex }
   package var committedConfigurationIndex: LogIndex { core.committedConfigurationIndex }

@@ -89,6 +89,8 @@ package enum NodeEvent: Sendable {
   case peerObservedRollback(NodeID)
   /// Part of a large message arrived from the peer with the given ID and incarnation.
   case receivedPartialMessage(NodeID, from: UID)
+  /// A node of this cluster, which the configuration may not list, has answered a handshake.
+  case handshakeCompleted(NodeID)
   /// The connection to a peer was lost.
   case unreachable(NodeID)
   /// See `Event.reconnectionFailed`.

@@ -9,7 +9,8 @@ struct ConfigurationRepair: ~Copyable {
 
   /// Whether the configuration may still be out of date.
   private var isActive = true
-  /// The most recent senders of messages. They may be members that this node does not know about.
+  /// The most recent senders of handshakes and messages. They may be members that this node does not
+  /// know about. Only handshakes reveal those that never campaign, such as learners.
   private(set) var contacts: [NodeID] = []
   /// The earliest time for the next request for the initial configuration.
   private var nextRequestTime = Duration.zero
@@ -38,12 +39,9 @@ struct ConfigurationRepair: ~Copyable {
         let fetch = node.fetches.beginRepair(for: node.core.id, from: first)
       else { return }
       node.effects.append(.fetch(fetch, source, bytesMax: bytesMax))
-    } else if nextRequestTime <= node.now, node.core.memberCount == 0 || node.core.leaderHint == nil
-    {
-      // The initial configuration is not a log entry, so replication would never restore it. A node
-      // with a loss record never campaigns, so the request also makes it known to such a member.
-      let members = node.core.status.configuration.configuration.members.map(\.id)
-      for peer in members.isEmpty ? contacts : members where peer != node.core.id {
+    } else if nextRequestTime <= node.now, node.core.memberCount == 0 {
+      // The initial configuration is not a log entry, so replication would never restore it.
+      for peer in contacts where peer != node.core.id {
         nextRequestTime = node.now + .seconds(1)
         node.send(.repair(RepairRequest(first: 0, last: 0)), to: peer)
       }

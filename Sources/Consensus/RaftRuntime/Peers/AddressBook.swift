@@ -20,7 +20,7 @@ package struct AddressBook {
     var address: PeerAddress
     var incarnation: UID
     var lastEntry: LogPosition
-    /// Whether its log was newer than this node's.
+    /// Whether it may know a later configuration, because this node's log is older or damaged.
     var isAhead: Bool
     var isConnected = true
   }
@@ -152,9 +152,8 @@ package struct AddressBook {
 
   /// Returns the incarnation that the node with ID `peer` must have, or nil if it is unknown.
   ///
-  /// It is the connected incarnation with the newest log, if that log is newer than this node's and
-  /// may thus have a later configuration. This does not apply to a member while another node leads,
-  /// because that member then needs no replies.
+  /// It is the connected incarnation with the newest log, if it may know a later configuration. This
+  /// does not apply to a member while another node leads, because that member then needs no replies.
   ///
   /// Otherwise the incarnation comes from the configuration. For a non-member, or a leader whose
   /// configured incarnation is not connected, it comes from the last peer that has connected.

@@ -273,9 +273,12 @@ extension PeerManager: PeerDelegate {
   func validateHandshake(inbound hello: Hello) throws(HandshakeError) {
     try admit(hello)
     if identity.isBootstrapped, hello.identity.isBootstrapped {
-      let isAhead = member.map { hello.lastEntry > $0.node.lastPosition } ?? false
+      let isAhead = member.map {
+        $0.node.mayHaveOutdatedConfiguration || hello.lastEntry > $0.node.lastPosition
+      }
       addresses.recordHandshake(
-        from: hello.identity, at: hello.address, lastEntry: hello.lastEntry, isAhead: isAhead)
+        from: hello.identity, at: hello.address, lastEntry: hello.lastEntry,
+        isAhead: isAhead ?? false)
       updateConnections()
     }
   }
@@ -294,6 +297,9 @@ extension PeerManager: PeerDelegate {
     if hello.isRecipientSuspect { return }
     try addresses.validateIncarnation(of: hello.identity)
     try addresses.preferConfigured(to: address, boot: hello.boots.last)
+    if hello.identity.isBootstrapped, member?.node.mayHaveOutdatedConfiguration == true {
+      context?.step(.handshakeCompleted(address.id))
+    }
     // A member's clock counts wherever its vote does, also at an address that it has advertised.
     let isFirstReply =
       (isMember(hello.identity) || addresses.isConfigured(address)) && readClocks(in: hello)
@@ -368,10 +374,6 @@ extension PeerManager: PeerDelegate {
   func isMember(_ peer: PeerIdentity) -> Bool {
     guard let member else { return false }
     return member.node.incarnation(of: peer.id) == peer.incarnation
-  }
-
-  func isUnlistedLeader(_ peer: PeerIdentity) -> Bool {
-    member?.node.isLastLeader(peer.id, peer.incarnation) ?? false
   }
 
   func received(_ packet: Packet, from incarnation: UID) throws(ProtocolViolation) {

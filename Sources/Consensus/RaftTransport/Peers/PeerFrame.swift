@@ -27,7 +27,7 @@ package enum PeerFrame {
   /// smaller than that.
   static let bytesMax = (4 << 20) + Layout.entryBytesMax
 
-  /// The largest payload that is read from a peer that is neither a member nor the leader.
+  /// The largest payload that is read from a peer whose handshake lacks this cluster's ID.
   package static let strangerBytesMax = 2 << 20
 
   fileprivate enum Kind: UInt8 {
@@ -109,8 +109,7 @@ package struct FrameDecoder: NIOSingleStepByteToMessageDecoder {
     guard let kind = PeerFrame.Kind(rawValue: raw) else {
       throw FrameError(reason: "unknown frame kind \(raw)")
     }
-    // Keep the connection. If the sender is a new leader, the heartbeats behind this frame will say
-    // so, and it will send the frame again.
+    // Keep the connection. The sender may just have joined, and will then repeat its handshake.
     if count > PeerFrame.strangerBytesMax, isStranger() {
       skippedBytes = PeerFrame.headerBytes + Int(count)
       return try decode(buffer: &buffer)

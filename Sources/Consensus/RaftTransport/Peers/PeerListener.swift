@@ -15,7 +15,7 @@ package import RaftRuntime
 /// - A peer that violates the protocol is sent the reason and disconnected.
 /// - A member's connection is never closed to make room for a non-member's connection.
 /// - `LargeFrameLimiter` bounds the memory that connections from non-members use. Only the
-///   leader among them may send a frame that takes long to process.
+///   nodes of this cluster may send a frame that takes long to process.
 /// - A `ReadPacer` bounds the time for which a connection holds the event loop. Members go first.
 /// - All state is confined to the event loop.
 package final class PeerListener: @unchecked Sendable {
@@ -113,13 +113,13 @@ package final class PeerListener: @unchecked Sendable {
 
   private func isStranger(_ connection: InboundConnection) -> Bool {
     guard let peer = connection.hello?.identity, let delegate else { return true }
-    return !delegate.isMember(peer) && !delegate.isUnlistedLeader(peer)
+    return !delegate.isMember(peer) && peer.group != delegate.acceptedGroup
   }
 
   /// Tells the limiter, and periodically the node, that part of a large frame has arrived.
   ///
-  /// Large frames from non-members are limited rather than rejected. If this node is lagging, its
-  /// configuration may not include the current leader, whose entries it needs to catch up.
+  /// Large frames from non-members are limited rather than rejected. This node's configuration may
+  /// list neither the current leader nor the peer that has the only intact copy of an entry.
   private func receivedPartialFrame(on connection: InboundConnection) {
     largeFrames.receivedPartialFrame(connection)
     if let peer = connection.peerIfReportIsDue() {

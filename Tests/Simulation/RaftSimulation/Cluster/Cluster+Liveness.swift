@@ -26,6 +26,7 @@ extension Cluster {
       if round >= 10, isBlockedByDataLoss { break }
       if needsFaultyMember { removeFaults() }
       injectFaultsIntoFlakyMembers()
+      repeatHandshakes()
       guard let leader else { continue }
       // An explicit joint configuration ends only on request.
       if leader.node.status.configuration.configuration.joint == .explicit {
@@ -66,6 +67,19 @@ extension Cluster {
       clearDiskFaults(of: member)
       if needsRestart { kill(member) }
       if !member.isUp { start(member, after: 1000) }
+    }
+  }
+
+  /// Models the runtime, in which a node connects to its members and they connect back.
+  private func repeatHandshakes() {
+    for peer in members where peer.isUp && !peer.isHalted {
+      for member in availableMembers(of: peer.configuration)
+      where member !== peer && member.isUp && member.node.mayHaveOutdatedConfiguration {
+        if network.isBlocked(peer.id, member.id) || network.isBlocked(member.id, peer.id) {
+          continue
+        }
+        scheduleEvent(member, .handshakeCompleted(peer.id), after: 1000)
+      }
     }
   }
 

@@ -59,6 +59,7 @@ extension NodeEvent {
     case .fileUnavailable: "fileUnavailable"
     case .notSent: "notSent"
     case .receivedPartialMessage: "receivedPartialMessage"
+    case .handshakeCompleted: "handshakeCompleted"
     case .unreachable: "unreachable"
     case .reconnectionFailed: "reconnection failed"
     case .close: "close"

@@ -254,7 +254,6 @@ final class HostNetwork: PeerDelegate, @unchecked Sendable {
   func isMember(_ peer: PeerIdentity) -> Bool {
     self[peer.id]?.link.withLock { $0.peerBoot } == peer.incarnation
   }
-  func isUnlistedLeader(_ peer: PeerIdentity) -> Bool { false }
   func receivedPartialFrame(_ peer: NodeID, from incarnation: UID) {}
   func connectionLost(_ peer: NodeID) {
     base.execute { [self] in update(self[peer]) { $0.reset() } }
