@@ -25,6 +25,14 @@ import Testing
     try history.damageAllButOne()
     try await history.check()
   }
+
+  @Test(arguments: UInt64(1)...8) func laggingLearnerRepairsVotersThatItDoesNotKnow(seed: UInt64)
+    async throws
+  {
+    let history = try History(seed: seed)
+    try await history.replaceAndDamageVotersWhileALearnerIsDown()
+    try await history.check()
+  }
 }
 
 private final class History {
@@ -89,8 +97,40 @@ private final class History {
     }
   }
 
-  private func add(as id: NodeID, by leader: ReplicatedLog<Bytes>) async throws {
-    let (machine, votes) = (cluster.nodes.last! + 1, pick([false, true]))
+  func replaceAndDamageVotersWhileALearnerIsDown() async throws {
+    let (founders, learner) = (members, cluster.nodes.last! + 1)
+    try await add(as: learner, votes: false, by: cluster[try await leader()])
+    try await append()
+    cluster.kill(learner)
+    for founder in founders {
+      try await add(as: cluster.nodes.last! + 1, votes: true, by: cluster[try await leader()])
+      try await cluster.run { [node = cluster[try await leader()]] in
+        _ = try await node.remove(founder)
+      }
+      cluster.kill(founder)
+      members.removeAll { $0 == founder }
+    }
+    try await append()
+    for machine in members { cluster.kill(machine) }
+    for machine in members where machine != learner {
+      // The first mention of the learner is in the entry that added it.
+      let (disk, address) = (cluster[diskOf: machine], Array(cluster.address(of: learner).utf8))
+      let segments = try disk.list().filter { SegmentName($0.name) != nil }
+      for info in segments.sorted(by: { $0.name < $1.name }) {
+        let file = try disk.open(info.name, .update)
+        guard let range = try file.read(info.size, at: 0).array.firstRange(of: address) else {
+          continue
+        }
+        try file.write(Bytes("?"), at: range.lowerBound)
+        break
+      }
+    }
+    for machine in members { try cluster.restart(machine) }
+  }
+
+  private func add(as id: NodeID, votes: Bool? = nil, by leader: ReplicatedLog<Bytes>) async throws
+  {
+    let (machine, votes) = (cluster.nodes.last! + 1, votes ?? pick([false, true]))
     steps.append("add \(machine) as \(votes ? "voter" : "learner") \(id)")
     try cluster.start(machine, as: id, on: SimulatedDisk())
     let address = cluster.address(of: machine)

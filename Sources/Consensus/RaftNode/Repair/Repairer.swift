@@ -123,7 +123,7 @@ struct Repairer: ~Copyable {
     return !core.mayHaveOutdatedConfiguration
   }
 
-  /// Returns the nodes with which this node exchanges repair requests.
+  /// Returns the nodes to which this node sends repair requests.
   ///
   /// These are the other members, the leader, and the nodes whose removal is not committed. A
   /// corrupt entry may have to be repaired before that removal can commit.
@@ -570,8 +570,9 @@ struct Repairer: ~Copyable {
   // MARK: Serving repair requests
 
   /// Sends a peer the entries that it needs for a repair, or an empty reply if they are absent.
+  ///
+  /// The peer may be a member that this node does not know yet, and that cannot lead until then.
   func serve(_ request: RepairRequest, from peer: NodeID, _ node: inout NodeState) {
-    guard peers(node.core).contains(peer) else { return }
     let (first, last) = (request.first, min(request.last, node.engine.writtenIndex))
     guard first > 0 else { return ConfigurationRepair.sendInitialConfiguration(to: peer, &node) }
     guard first >= node.engine.firstIndex, last >= first,

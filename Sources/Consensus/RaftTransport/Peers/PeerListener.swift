@@ -113,7 +113,7 @@ package final class PeerListener: @unchecked Sendable {
 
   private func isStranger(_ connection: InboundConnection) -> Bool {
     guard let peer = connection.hello?.identity, let delegate else { return true }
-    return !delegate.isMember(peer) && peer.group != delegate.acceptedGroup
+    return !delegate.isMember(peer) && (peer.group == nil || peer.group != delegate.acceptedGroup)
   }
 
   /// Tells the limiter, and periodically the node, that part of a large frame has arrived.
