@@ -517,6 +517,19 @@ import Testing
       fixture.sent.last == .repairReply(RepairReply(first: 21, compacted: 0, applied: applied)))
   }
 
+  @Test func unlistedPeerIsAnsweredOnlyWithoutALeader() throws {
+    let unlisted = Member(id: 9, incarnation: UID(high: 9, low: 9))
+    func isAnswered() -> Bool {
+      fixture.deliver(.repair(RepairRequest(first: 3, last: 5)), from: unlisted, term: 1)
+      if case .repairReply? = fixture.sent.last { return true }
+      return false
+    }
+    #expect(!isAnswered())
+    fixture.fireTimer()
+    fixture.advanceTime(.seconds(2))
+    #expect(isAnswered())
+  }
+
   /// A node serves repair requests from a leader that is no longer in its configuration. That
   /// leader keeps its role until its removal commits (Raft dissertation 4.2.2), and may first have
   /// to repair an entry.

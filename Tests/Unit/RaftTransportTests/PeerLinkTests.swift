@@ -21,6 +21,7 @@ import Testing
     /// The destination port of each connection attempt.
     private(set) var ports: [Int] = []
     var isReachable = true
+    var listsPeer = true
     /// The only port that accepts connections, or `nil` if all ports do.
     var listeningPort: Int?
     /// If not `nil`, connection attempts stay pending and their promises are collected here.
@@ -66,6 +67,7 @@ import Testing
     override func validateHandshake(_ hello: Hello, at peer: PeerAddress) throws(HandshakeError) {
       if let handshakeError { throw handshakeError }
     }
+    override func isMember(_ peer: PeerIdentity) -> Bool { listsPeer }
     override func connectionLost(_ peer: NodeID) { disconnectCount += 1 }
   }
 
@@ -232,6 +234,20 @@ import Testing
     node.peerLink.flush()
     node.loop.run()
     #expect(node.peerLink.send(packet))
+  }
+
+  @Test func onlyOneNonMemberAtATimeHasALargeBacklog() throws {
+    let nodes = [Node(), Node(), Node()]
+    let (links, large) = (nodes.map(\.peerLink), largePacket(bytes: 1 << 20))
+    for node in nodes { try node.channels[0].receive(.hello(hello(2).encoded)) }
+    for node in nodes.dropLast() { node.listsPeer = false }
+    #expect(links.map { $0.send(large, among: links) } == [true, false, true])
+    #expect(links[1].send(heartbeat, among: links))
+    let accepted = (0..<100_000).prefix { _ in links[1].send(heartbeat, among: links) }.count
+    #expect(accepted < 10_000)
+    links[0].flush()
+    nodes[0].loop.run()
+    #expect(links[1].send(large, among: links))
   }
 
   @Test func framesBehindALargeOneKeepTheirOrder() throws {

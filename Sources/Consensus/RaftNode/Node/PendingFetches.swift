@@ -16,6 +16,8 @@ struct PendingFetches {
   private var fetches: [FetchID: Fetch] = [:]
   private var lastRepair: UInt64 = 0
 
+  var repairCount: Int { fetches.values.count { $0.peer != nil } }
+
   /// Registers a read that the core has requested.
   mutating func begin(_ id: FetchID, from first: LogIndex) {
     fetches[id] = Fetch(first: first, peer: nil)

@@ -571,8 +571,11 @@ struct Repairer: ~Copyable {
 
   /// Sends a peer the entries that it needs for a repair, or an empty reply if they are absent.
   ///
-  /// The peer may be a member that this node does not know yet, and that cannot lead until then.
+  /// A node without a leader also answers unlisted peers, a few at a time. They may be members that
+  /// it does not know yet, and that cannot lead until then. A leader would tell it about them.
   func serve(_ request: RepairRequest, from peer: NodeID, _ node: inout NodeState) {
+    let answersAnyone = node.core.leaderHint == nil && node.fetches.repairCount < 4
+    guard answersAnyone || peers(node.core).contains(peer) else { return }
     let (first, last) = (request.first, min(request.last, node.engine.writtenIndex))
     guard first > 0 else { return ConfigurationRepair.sendInitialConfiguration(to: peer, &node) }
     guard first >= node.engine.firstIndex, last >= first,

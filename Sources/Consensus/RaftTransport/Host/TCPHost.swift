@@ -262,7 +262,7 @@ package final class TCPHost: NodeHost, @unchecked Sendable {
   }
 
   package func send(_ packet: Packet) -> Bool {
-    links.first { $0.peer == packet.envelope.to }?.send(packet) ?? false
+    links.first { $0.peer == packet.envelope.to }?.send(packet, among: links) ?? false
   }
 
   package func flush() { for link in links { link.flush() } }

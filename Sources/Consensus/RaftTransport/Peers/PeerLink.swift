@@ -51,6 +51,8 @@ package final class PeerLink: @unchecked Sendable {
   /// would hold the event loop, so it is written in pieces as the socket takes them.
   private var unsent = Deque<Bytes>()
   private var needsFlush = false
+  /// The identity in the last reply to a handshake.
+  private var identity: PeerIdentity?
   /// The last failure logged for each address, so that retries do not repeat the message.
   private var loggedFailures: [PeerAddress: String] = [:]
 
@@ -60,6 +62,8 @@ package final class PeerLink: @unchecked Sendable {
   /// The limit on `pendingBytes`, which bounds the memory used for a peer that does not read. A
   /// larger packet is allowed if nothing else is pending.
   private static let pendingBytesMax = 64 << 20
+  /// Only one link to a non-member at a time may exceed this, because anyone can invent identities.
+  private static let nonMemberBytesMax = 256 << 10
   private static let largeFrameBytesMin = 2 << 20
   private static let pieceBytes = 256 << 10
 
@@ -80,9 +84,15 @@ package final class PeerLink: @unchecked Sendable {
 
   /// Queues a packet until the next `flush`.
   ///
+  /// - Parameter links: All links of this node. Those to non-members share their limit.
   /// - Returns: False if the packet was dropped because the link is not open or its buffer is full.
-  package func send(_ packet: Packet) -> Bool {
+  package func send(_ packet: Packet, among links: [PeerLink] = []) -> Bool {
     guard case .open(let channel) = state else { return false }
+    if exceedsNonMemberLimit(adding: packet.attachedBytes),
+      links.contains(where: { $0 !== self && $0.exceedsNonMemberLimit(adding: 0) })
+    {
+      return false
+    }
     let isWhole = unsent.isEmpty && packet.attachedBytes < Self.largeFrameBytesMin
     let frame = ByteBuffer(framing: packet, withAttachments: isWhole)
     let bytes = frame.readableBytes + (isWhole ? 0 : packet.attachedBytes)
@@ -98,6 +108,11 @@ package final class PeerLink: @unchecked Sendable {
     packet.forEachAttachment { unsent.append($0) }
     if !isWriting { writeNextPiece(to: channel) }
     return true
+  }
+
+  private func exceedsNonMemberLimit(adding bytes: Int) -> Bool {
+    guard pendingBytes + bytes > Self.nonMemberBytesMax, let identity else { return false }
+    return delegate?.isMember(identity) != true
   }
 
   private func writeNextPiece(to channel: any Channel) {
@@ -303,6 +318,7 @@ package final class PeerLink: @unchecked Sendable {
       if case .open(let channel) = state { state = .handshaking(channel) }
       return closeConnection(reason: error.description)
     }
+    identity = hello.identity
     guard case .handshaking(let channel) = state, !hello.isRejection else { return }
     state = .open(channel)
     backoff = Self.backoffMin
