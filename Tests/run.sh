@@ -9,10 +9,10 @@
 # To run single tests, use `swift test --filter NAME` or Tests/Integration/run.sh.
 set -euo pipefail
 usage() { sed -n '2,/^set/s/^# \{0,1\}//p' "$0"; }
-tier="test" build=tests s3=false
+tier="test" build=tests complete=false
 for argument in "$@"; do
   case $argument in
-    --extended) tier=extended build=all s3=true ;;
+    --extended) tier=extended build=all complete=true ;;
     --part=*) tier=extended build=all ;;
     --seed=* | --durations=*) ;;
     -h | --help) usage; exit ;;
@@ -24,13 +24,21 @@ step() { printf '=== %s (at %d:%02d)\n' "$1" $((SECONDS / 60)) $((SECONDS % 60))
 
 step "setup and build"
 Tests/setup.sh "$tier"
-# Without micromamba, pytest reports the S3 tests as skipped.
-if $s3 && type -P micromamba >/dev/null; then Tests/setup.sh s3; fi
 Tests/build.sh $build
+export RAFTLOG_BIN=$PWD/.build/release
+remaining="slow or extended"
+if $complete; then
+  # The simulations and the other builds take over an hour, so they run while other tests wait.
+  Tests/Integration/run.sh --numprocesses=2 --dist=worksteal -v -m background "$@" \
+    >.build/background.log 2>&1 &
+  background=$! remaining="($remaining) and not background"
+  trap 'kill $background 2>/dev/null || true' EXIT
+  # Without micromamba, pytest reports the S3 tests as skipped.
+  if type -P micromamba >/dev/null; then Tests/setup.sh s3; fi
+fi
 
 # If nodes cannot connect at all, fail now instead of after a timeout in every other test.
 step "smoke test"
-export RAFTLOG_BIN=$PWD/.build/release
 Tests/Integration/run.sh --quiet Tests/Integration/cluster/test_unprivileged.py
 
 step "Swift tests, which run in parallel and mostly report at the end"
@@ -55,6 +63,12 @@ step "quick integration tests, in parallel"
 Tests/Integration/run.sh --numprocesses=4 --dist=loadgroup -m "not slow and not extended" "$@"
 if [ $tier = extended ]; then
   step "slow and extended integration tests"
-  Tests/Integration/run.sh -m "slow or extended" "$@"
+  Tests/Integration/run.sh -m "$remaining" "$@"
+fi
+if $complete; then
+  step "simulations and other builds, whose progress is in .build/background.log"
+  wait $background || { cat .build/background.log; exit 1; }
+  trap - EXIT
+  tail -n 1 .build/background.log
 fi
 step "all tests passed"

@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from harness.cluster import Workload
-from harness.process import REPOSITORY, Exit
+from harness.process import LOW_PRIORITY, REPOSITORY, Exit
 from harness.toolchain import copy_built, run_tool
 
 CHANGES = {
@@ -31,13 +31,14 @@ def next_release(scratch):
         file.write_text(file.read_text().replace(old, new))
     options = "--product", "raftlog", "-debug-info-format", "none"
     env = {"RAFTLOG_OMIT": "TLS", "RAFTLOG_WARNINGS_AS_ERRORS": ""}
-    run_tool("swift", "build", "--package-path", package, *options, env=env)
+    run_tool(*LOW_PRIORITY, "swift", "build", "--package-path", package, *options, env=env)
     copy_built("next-release/.build/debug/raftlog")
     return {"PATH": f"{scratch}:{os.environ['PATH']}"}
 
 
 @pytest.mark.extended
 @pytest.mark.long
+@pytest.mark.background
 def test_new_command_waits_until_all_nodes_are_upgraded(next_release, cluster):
     def restart(node, **options):
         node.stop()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.embedded import EmbeddedNode, add_node, leader_of, start_cluster
-from harness.process import REPOSITORY, TIMEOUT, run, spawn, wait_until
+from harness.process import LOW_PRIORITY, REPOSITORY, TIMEOUT, run, spawn, wait_until
 from harness.toolchain import run_tool
 
 # Building the examples takes a minute. The default tier runs the programs of the README instead.
@@ -154,6 +154,7 @@ def test_job_queue_reports_why_its_node_failed(examples):
 
 @pytest.mark.extended
 @pytest.mark.long
+@pytest.mark.background
 def test_examples_run_in_a_package_that_depends_on_a_tagged_clone(scratch):
     """SwiftPM rejects unsafe flags in a versioned dependency, but not in a path dependency."""
     work = REPOSITORY / ".build/tagged"
@@ -168,7 +169,8 @@ def test_examples_run_in_a_package_that_depends_on_a_tagged_clone(scratch):
         assert local in manifest.read_text()
         # Building without TLS and optimization takes a fraction of the time.
         manifest.write_text(manifest.read_text().replace(local, f"{tagged}, traits: []"))
-        run_tool("swift", "build", "--package-path", package, "-debug-info-format", "none")
+        build = "swift", "build", "--package-path", package, "-debug-info-format", "none"
+        run_tool(*LOW_PRIORITY, *build)
         for name in ("Ledger", "Feed", "JobQueue"):
             shutil.copy(package / ".build/debug" / name, scratch)
     finally:

@@ -66,6 +66,12 @@ class Result:
         )
 
 
+# A prefix for commands that compute for minutes, which other tests may run beside. Each command
+# has its own session, and Linux may schedule whole sessions (autogroups).
+LOW_PRIORITY = ("sh", "-c", '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec "$@"', "-")
+LOW_PRIORITY_TIMEOUT = 2 * 3600
+
+
 def spawn(*command, env=None, **options):
     """Starts a program in its own process group, which is killed when the test ends.
 

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 from .privileges import STARTED_BY_ROOT
-from .process import REPOSITORY, run, run_as_root
+from .process import LOW_PRIORITY_TIMEOUT, REPOSITORY, run, run_as_root
 
 # The environment before the fixtures replace HOME and PATH.
 _ENVIRONMENT = dict(os.environ)
@@ -19,7 +19,7 @@ def run_tool(*command, env=None, cwd=REPOSITORY, **options):
     __tracebackhide__ = True
     runner = run_as_root if STARTED_BY_ROOT else run
     env = {**_ENVIRONMENT, **(env or {})}
-    return runner(*command, cwd=cwd, env=env, timeout=3600, **options)
+    return runner(*command, cwd=cwd, env=env, timeout=LOW_PRIORITY_TIMEOUT, **options)
 
 
 def copy_built(path):

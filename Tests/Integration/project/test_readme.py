@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import HOST, free_port
-from harness.process import REPOSITORY, raftlog, run
+from harness.process import LOW_PRIORITY, REPOSITORY, raftlog, run
 from harness.toolchain import SHARED_BUILD, copy_built, run_tool
 
 
@@ -69,6 +69,7 @@ def test_demo_output_matches_the_sample():
 
 @pytest.mark.extended
 @pytest.mark.long
+@pytest.mark.background
 def test_demo_script_builds_without_tls_and_the_tests_reuse_its_build():
     demo, tests = (
         shlex.split(line, comments=True) for line in snippet("Try it", "sh").splitlines()
@@ -81,12 +82,12 @@ def test_demo_script_builds_without_tls_and_the_tests_reuse_its_build():
     try:
         run_tool("git", "clone", "--quiet", ".", copy)
         # `run_tool` may run as root, so use it only to build the demo, and run the demo separately.
-        assert "raftlog demo" in run_tool(*demo, "--help", cwd=copy).stdout
+        assert "raftlog demo" in run_tool(*LOW_PRIORITY, *demo, "--help", cwd=copy).stdout
         program = copy_built("fresh/raftlog/.build/release/raftlog")
         # The build of the tests must reuse the modules below the transport.
         module = copy / ".build/release/RaftRuntime.build"
         before = {path: path.stat().st_mtime_ns for path in module.glob("*.o")}
-        run_tool("Tests/build.sh", "tests", cwd=copy)
+        run_tool(*LOW_PRIORITY, "Tests/build.sh", "tests", cwd=copy)
         assert before and before == {path: path.stat().st_mtime_ns for path in before}
         assert b"BoringSSL" in (copy / ".build/release/raftlog").read_bytes()
     finally:
@@ -97,13 +98,14 @@ def test_demo_script_builds_without_tls_and_the_tests_reuse_its_build():
 
 def install(home, **options):
     script = re.sub(r"~|\$HOME", "/home-directory", snippet("Install", "sh"))
-    run_tool(*bash(script.replace("/home-directory", str(home))), **options)
+    run_tool(*LOW_PRIORITY, *bash(script.replace("/home-directory", str(home))), **options)
     run(home / ".local/bin/raftlog", "append", "--data", "log", input="line\n")
     run(home / ".local/bin/walinspect", "verify", "log")
 
 
 @pytest.mark.extended
 @pytest.mark.long
+@pytest.mark.background
 def test_install(scratch):
     install(scratch)
     if sys.platform == "linux":

@@ -9,7 +9,7 @@ import unicodedata
 
 import pytest
 
-from harness.process import REPOSITORY
+from harness.process import LOW_PRIORITY, REPOSITORY
 from harness.toolchain import run_tool
 
 
@@ -71,7 +71,9 @@ def test_mutants_apply():
 @pytest.mark.extended
 @pytest.mark.linux
 @pytest.mark.long
+@pytest.mark.background
 def test_fuzzers_find_nothing():
+    run_tool(*LOW_PRIORITY, "Fuzz/run.sh", 0)
     run_tool("Fuzz/run.sh", 10)
 
 

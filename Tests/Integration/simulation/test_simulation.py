@@ -6,17 +6,19 @@ import shutil
 
 import pytest
 
-from harness.process import REPOSITORY, run
+from harness.process import LOW_PRIORITY, LOW_PRIORITY_TIMEOUT, REPOSITORY, run
 from harness.toolchain import copy_built
 
 # The Swift tests include short runs of each simulator.
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.background]
+
+
+def compute(*command):
+    return run(*LOW_PRIORITY, *command, timeout=LOW_PRIORITY_TIMEOUT)
 
 
 def simulate(*arguments):
-    # CI runs these beside the other tests, and Linux may schedule whole sessions (autogroups).
-    nice = '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec "$@"'
-    return run("sh", "-c", nice, "-", "raftlog-sim", *arguments, timeout=2 * 3600)
+    return compute("raftlog-sim", *arguments)
 
 
 @pytest.fixture
@@ -139,7 +141,7 @@ def test_readers_agree_after_every_pair_of_faults(monkeypatch):
     monkeypatch.setenv("RAFTLOG_READERS_EVERY", "1")
     tests = copy_built("release/raftlogPackageTests.xctest")
     selection = ["--testing-library", "swift-testing", "--filter", "ReaderComparisonTests"]
-    result = run(tests, *selection, timeout=3600)
+    result = compute(tests, *selection)
     assert re.search(r"Test run with [1-9]\d* tests .*passed", result.stdout + result.stderr)
 
 
@@ -150,4 +152,4 @@ def test_readers_agree_after_every_pair_of_faults(monkeypatch):
 @pytest.mark.long
 def test_cost_per_entry_is_within_budget():
     budget = shutil.copy(REPOSITORY / "Tests/Benchmarks/cost.budget", ".")
-    run("logbench", "cost", "--budget", budget, "--data", "cost", timeout=1200)
+    compute("logbench", "cost", "--budget", budget, "--data", "cost")
