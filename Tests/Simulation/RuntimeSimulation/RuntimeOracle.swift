@@ -214,6 +214,8 @@ final class RuntimeOracle: @unchecked Sendable {
     }
 
     func log(event: LogEvent) {
+      // This comes from a real timer on another thread, if the machine is busy.
+      guard event.message != "shutdown is waiting for the state machine" else { return }
       oracle.observe(event.message, metadata.merging(event.metadata ?? [:]) { $1 })
     }
   }
