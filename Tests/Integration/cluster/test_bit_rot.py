@@ -1,5 +1,6 @@
 """One bit flips on the disk of a running node."""
 
+import functools
 import os
 import re
 
@@ -13,8 +14,18 @@ from harness.process import Exit, raftlog
 
 def start(cluster, size, keys):
     """Starts a cluster and writes to it until the leader has at least two sealed segments."""
+
+    def write(first):
+        # Small batches are mostly padding, so the node would repack and merge the segments.
+        numbers = range(first, first + 25)
+        commands = [("SET", f"key:{n:012}", os.urandom(8_000_000 // keys)) for n in numbers]
+        with cluster.leader().connection() as connection:
+            connection.send_packed_command(connection.pack_commands(commands))
+            assert all(connection.read_response() == "OK" for _ in commands)
+
     cluster.start("--scrub-every", "3s", "--snapshot-every", "off", size=size)
-    cluster.retry_on_election(lambda: cluster.leader().fill(keys, keys, 8_000_000 // keys, 16))
+    for first in range(0, keys, 25):
+        cluster.retry_on_election(functools.partial(write, first))
     cluster.converge()
     assert len(cluster.leader().log.segments()) >= 3
 
