@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds and runs `raftlog demo`: starts three nodes, kills the leader under load, and verifies that
-# every line is stored exactly once. The first build takes about six minutes on two cores.
+# every line is stored exactly once. The first build takes 6 to 9 minutes on two cores.
 #
 #   Docs/Examples/demo.sh [--input FILE] [--entries N] [--nodes N] [--keep] [--json]
 set -euo pipefail
