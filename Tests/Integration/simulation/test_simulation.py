@@ -38,6 +38,8 @@ def test_clusters(seeds):
     simulate("cluster", "--seed=173000203")
     # The only voter that may campaign has lost its configuration, and hears from no peer.
     simulate("cluster", "--seed=174002576")
+    # A restarted leader with the shorter log sends pre-votes faster than its follower times out.
+    simulate("cluster", "--seed=834090993")
 
 
 @pytest.mark.extended

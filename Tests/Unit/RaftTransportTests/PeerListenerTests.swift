@@ -81,6 +81,19 @@ import Testing
     #expect(node.partialFrameSenders == [2] && channel.isActive)
   }
 
+  /// A follower takes such a report for a heartbeat, so the pre-votes of a former leader with a
+  /// shorter log would keep it from ever campaigning.
+  @Test func partialPreVoteIsNotReported() throws {
+    let node = Node()
+    let channel = try node.accept()
+    try channel.receive(.hello(hello(2).encoded))
+    let request = VoteRequest(term: 2, last: LogPosition(), voterIncarnation: UID(high: 1, low: 1))
+    var frame = ByteBuffer()
+    frame.writeFrame(.packet(Packet(Envelope(from: 2, to: 1, term: 1, .preVote(request))).encoded))
+    while let byte = frame.readSlice(length: 1) { try channel.writeInbound(byte) }
+    #expect(node.packets.count == 1 && node.partialFrameSenders.isEmpty)
+  }
+
   /// The listener keeps only a peer's two newest connections. Otherwise an impostor could occupy
   /// every connection slot and lock out the real member.
   @Test func peerIsLimitedToTwoConnections() throws {

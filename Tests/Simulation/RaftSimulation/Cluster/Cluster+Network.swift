@@ -67,7 +67,9 @@ extension Cluster {
     if sender.incarnation == incarnation {
       sender.termSeenByPeers = max(sender.termSeenByPeers, packet.envelope.term)
     }
-    if steps % 8 == 5 {
+    // Transports report only large messages in parts. Reporting others is a fault, because the
+    // pre-votes of a former leader then count as its heartbeats.
+    if steps % 8 == 5, faultsEnabled || !packet.batches.isEmpty {
       step(member, .receivedPartialMessage(packet.envelope.from, from: incarnation))
     }
     // Only decoding finds all configurations among entries. For speed, most other packets skip it.
