@@ -40,6 +40,8 @@ def test_clusters(seeds):
     simulate("cluster", "--seed=174002576")
     # A restarted leader with the shorter log sends pre-votes faster than its follower times out.
     simulate("cluster", "--seed=834090993")
+    # A node loses both manifests, and then restarts after a failed sync.
+    simulate("cluster", "--seed=198257863")
 
 
 @pytest.mark.extended

@@ -269,6 +269,19 @@ import Testing
     }
   }
 
+  /// After a failed sync, the entry is readable but not on the disk, and another sync writes nothing.
+  @Test(arguments: [1, 3, 40]) func lostManifestsDoNotHideAFailedSync(synced: Int) throws {
+    try receive(terms: Array(repeating: 1, count: synced))
+    fixture.disk.failNextSync()
+    try receive(terms: [1])
+    try #require(fixture.halt != nil)
+    for name in ManifestHeader.names { try fixture.disk.remove(name) }
+    try restart()
+    #expect(status.durable == LogIndex(synced + 1))
+    let evidence = try DirectoryEvidence.collect(fixture.disk.afterPowerLoss(), depth: .full)
+    #expect(Diagnosis(evidence).findings.filter { $0.severity >= .corrupt } == [])
+  }
+
   @Test func voteFilesExposeRollbackOfAllOtherFiles() throws {
     try receive(terms: [1])
     idle()

@@ -191,7 +191,13 @@ package struct MemberLog: Sendable {
     // Normal tail recovery handles a segment whose durable frames are intact.
     guard damage.contains(where: \.verdict.preventsOpen) else { return }
     sources[last].end = found.end
-    state.segments[last] = record.abandoned(at: found.durableEnd)
+    endLastSegment(record, found)
+  }
+
+  /// Ends the last segment after its durable frames. The others may exist only in the page cache, so
+  /// recovery copies their batches.
+  private mutating func endLastSegment(_ record: SegmentRecord, _ found: SegmentReconstruction) {
+    state.segments[state.segments.count - 1] = record.abandoned(at: found.durableEnd)
     copy = TailCopy(source: record, batches: found.unsyncedBatches)
   }
 
@@ -254,6 +260,7 @@ package struct MemberLog: Sendable {
     }
     (sources, copy, isRebuilt) = ([], nil, true)
     terms = TermTable(firstIndex: start.index + 1, previousTerm: start.term)
+    var last: (SegmentRecord, SegmentReconstruction)?
     for record in candidates.sorted(by: {
       ($0.firstIndex, $0.sequence) < ($1.firstIndex, $1.sequence)
     }) {
@@ -271,8 +278,10 @@ package struct MemberLog: Sendable {
       sources.append(record.abandoned(at: found.end))
       terms.truncate(after: join)
       terms.append(TermRuns(found.terms.runs), through: found.terms.lastIndex)
+      last = (record, found)
     }
     state.segments = sources
+    if let (record, found) = last { endLastSegment(record, found) }
     (state.firstIndex, state.previousTerm) = (terms.firstIndex, terms.previousTerm)
   }
 }

@@ -116,10 +116,10 @@ struct RecoveryPlanner {
     let ambiguous = diagnosis.findings.first { $0.verdict == .ambiguousTail }
     var tails = [member?.discardedTail ?? ambiguous.map { ($0.file, $0.offset ?? 0) }].compactMap(
       \.self)
-    if member?.isRebuilt == true {
-      tails = state.segments.compactMap { record in record.end.map { (record.fileName, $0.offset) }
+    if let member, member.isRebuilt {
+      tails = member.sources.compactMap { record in record.end.map { (record.fileName, $0.offset) }
       }
-      // The new manifest declares these segments durable.
+      // A successor proves a segment durable, unless an interrupted repair created the successor.
       steps += tails.flatMap { [.sync($0.file), .close($0.file)] }
     }
     guard !tails.isEmpty else { return }
