@@ -1131,7 +1131,8 @@ def test_garbage_that_is_copied_with_records_does_not_enlarge_the_cleaning_step(
     fill(node, lambda: [("XADD", "queue", "*", "v", os.urandom(50_000))])
     delete_nothing(node, 16 * MIB)
     assert node.metric("raftlog_relocated_records_total") >= 4 * 28
-    assert live_bytes(node) < int(node.status()["space_threshold"]) + 2 * MIB
+    limit = int(node.status()["space_threshold"]) + 2 * MIB
+    network.wait_until(lambda: live_bytes(node) < limit, "the end of the cleaning")
 
 
 def test_records_that_compress_only_with_deleted_ones_do_not_grow(cluster):
