@@ -1,6 +1,7 @@
 """`walinspect` decodes the entries and snapshots of the Redis server."""
 
 import json
+import random
 from datetime import datetime
 from pathlib import Path
 
@@ -153,11 +154,12 @@ def test_snapshots_counts_a_keyspace_that_spans_several_blocks(node):
 
 
 def test_snapshots_tells_an_unknown_format_from_corruption(node):
-    node.call("SET", "key", "value")
+    # The value keeps the snapshot uncompressed. Parts of the key could otherwise refer to its time.
+    node.call("SET", "key", random.Random(0).randbytes(100_000))
     index = node.call("RAFT", "SNAPSHOT")
     node.stop()
     [file] = node.log.path.glob(f"snapshot-{index}-*")
-    key = file.read_bytes().rindex(b"key")
+    key = file.read_bytes().index(b"\x03\0\0\0key") + 4
     # Change the kind of the element, and then the length of its key.
     for offset in (key - 5, key - 4):
         forge(file, offset)

@@ -112,7 +112,7 @@ def test_verify_names_corrupt_snapshot_and_its_fallback(cluster):
     node.call("RAFT", "SNAPSHOT")
     cluster.stop()
     fallback, newest = sorted(node.log.path.glob("snapshot-*"))
-    offset = newest.read_bytes().index(b"key:0")
+    offset = newest.stat().st_size // 2
 
     flip_bits(newest, offset)
     finding, _ = node.log.verify("--json", status=Exit.CORRUPT).records
