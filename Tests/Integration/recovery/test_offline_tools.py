@@ -34,6 +34,23 @@ def test_repair_of_an_erased_segment_does_not_let_a_member_forget_its_loss(clust
     assert cluster.wait_until(node.status, f"{node} starts")["intact"] == "no"
 
 
+def test_peers_accept_a_member_whose_outdated_manifests_were_repaired(cluster, keys):
+    node = cluster.start().follower()
+    node.stop()
+    manifests = {file: file.read_bytes() for file in node.log.path.glob("MANIFEST-?")}
+    for _ in range(3):
+        node.start()
+        keys.write(1)
+        cluster.converge()
+        node.stop()
+    for file, content in manifests.items():
+        file.write_bytes(content)
+
+    walinspect("repair", node.log, "--apply", "--accept-loss", "1-", "--accept-stale")
+    node.start()
+    keys.verify_recovery(node)
+
+
 def test_repair_fails_on_a_member_whose_snapshots_are_lost(cluster, keys):
     node = cluster.start("--snapshot-every", "off", "--keep-entries", 1).follower()
     for _ in range(2):

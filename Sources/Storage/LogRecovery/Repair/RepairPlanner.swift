@@ -249,14 +249,16 @@ struct RepairPlanner {
         "\(evidence.path) contains segments or manifests from \(groups.count) clusters; move the "
           + "files of the other clusters out of the directory")
     }
+    let votes = evidence.votes.compactMap(\.file).filter { $0.group == groups.first }
+    let vote = votes.max { $0.generation < $1.generation }
     if let known = evidence.manifest?.state {
       state = known
     } else if let group = groups.first {
-      let votes = evidence.votes.compactMap(\.file).filter { $0.group == group }
-      let vote = votes.max { $0.generation < $1.generation }
       state = ManifestState(
         group: group, incarnation: vote?.incarnation ?? UID(using: &generator))
-      if evidence.isClusterMember, let vote { state.boots = [Boot(afterLosing: [], vote: vote)] }
+    }
+    if evidence.isClusterMember, rebuildsManifest || evidence.manifest == nil, let vote {
+      state.boots = [Boot(afterLosing: state.boots, vote: vote)]
     }
     if evidence.hasSnapshot, !evidence.isClusterMember { state.hasSavedSnapshot = true }
   }
