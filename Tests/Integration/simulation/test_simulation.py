@@ -55,6 +55,8 @@ def test_runtime(seeds, scale):
     simulate("runtime", seeds(scale(900, extended=5000)), "--require-coverage")
     # The first leader is never connected to its whole quorum before the election.
     simulate("runtime", "--seed=589178192")
+    # The headroom is created on a nearly full disk, which later fills up again.
+    simulate("runtime", "--seed=401127906")
 
 
 def test_runtime_on_small_disks(seed, scale):

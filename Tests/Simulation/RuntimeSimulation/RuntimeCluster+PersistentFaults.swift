@@ -30,7 +30,14 @@ extension RuntimeCluster {
   /// Fills all disks and writes until the cluster refuses. Every member that has the committed
   /// entries must then serve reads, and a deletion must succeed.
   private func checkFullDisks(of members: [NodeID], restarts: Bool) async {
-    for node in members { nodes[diskOf: node].capacity = nodes[diskOf: node].usedBytes }
+    for node in members {
+      let disk = nodes[diskOf: node]
+      let bytes = (try? disk.list())?.first { $0.name == "headroom" }?.size ?? 0
+      if bytes < 2 * plan.options.engine.reserveBytes {
+        oracle.recordViolation("node \(node) has free space, but a headroom of only \(bytes) bytes")
+      }
+      disk.capacity = disk.usedBytes
+    }
     for _ in 0..<100 {
       guard await workload.write(on: lastLeader!, of: self) else { break }
     }

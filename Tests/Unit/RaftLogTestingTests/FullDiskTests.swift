@@ -528,6 +528,32 @@ private struct Deleter: StateMachine, Codable {
     try cluster.perform(Blobs.set(10))
   }
 
+  /// A nearly full disk has a small headroom. With `fails`, the first attempt to enlarge it fails.
+  @Test(arguments: [false, true]) func headroomRegainsItsSizeWhenSpaceReturns(fails: Bool) throws {
+    let cluster = try Blobs.cluster(nodes: 1) { $0.engine.reserveBytes = 256 << 10 }
+    let disk = cluster[diskOf: 1]
+    func headroom() throws -> Int { try disk.list().first { $0.name == "headroom" }?.size ?? 0 }
+    cluster.advance(by: .seconds(1))
+    let original = try headroom()
+    fillByOtherProcess(cluster, [1])
+    try cluster.perform(Blobs.delete(0))
+    cluster.advance(by: .seconds(1))
+    try #require(try (1..<original / 2).contains(headroom()))
+    if fails {
+      // The space is gone again by the time of the first write.
+      let errors = disk.diskFullErrors
+      disk.capacity = nil
+      disk.willMutate = { [unowned disk] _ in disk.capacity = disk.capacity ?? disk.usedBytes }
+      cluster.advance(by: .seconds(1))
+      disk.willMutate = nil
+      try #require(disk.diskFullErrors > errors)
+      #expect(try (1..<original / 2).contains(headroom()))
+    }
+    disk.capacity = nil
+    cluster.advance(by: .seconds(1))
+    #expect(try headroom() == original)
+  }
+
   @Test func foreignFileInDataDirectoryCountsAsUsedSpace() async throws {
     let cluster = try Blobs.cluster()
     for key in 0..<10 { try cluster.perform(Blobs.set(key)) }

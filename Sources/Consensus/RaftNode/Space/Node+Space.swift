@@ -22,6 +22,8 @@ struct SpaceState {
   fileprivate var wasFull = false
   /// The requested size of the headroom file, which is 0 while it is released.
   var headroomBytes = 0
+  /// The capacity at the last call of `LogEngine.retryHeadroom`.
+  fileprivate var retriedCapacity = 0
   /// The snapshot that a leader has last tried to send, until the node has applied its entries. The
   /// files that can yield to it must not return between two attempts.
   fileprivate var incomingSnapshot = (index: LogIndex(0), boundary: LogIndex(0), bytes: 0)
@@ -520,6 +522,10 @@ extension Node {
     // A snapshot that has failed for lack of space may fit now.
     if capacity - budget.report.stepBytes > exchange(&space.measuredCapacity, with: capacity) {
       schedule.allowRetry()
+    }
+    if abs(capacity - space.retriedCapacity) > budget.report.stepBytes {
+      space.retriedCapacity = capacity
+      state.engine.retryHeadroom()
     }
     space.capacity = capacity
     checkSpace()

@@ -14,29 +14,33 @@ struct Headroom {
   /// The requested size. It is `nil` until the first request, when a file of an earlier boot may
   /// still exist.
   private var requestedBytes: Int?
-  private(set) var needsCreation = false
+  /// The size of the last attempt to create the file.
+  private var attemptedBytes = 0
 
-  /// Requests a file of `bytes`, or no file if `bytes` is 0. An existing file keeps its size.
+  /// A file that was created on a nearly full disk must grow once space returns. The request varies
+  /// with the free space, so it must exceed the last attempt by a quarter.
+  var needsCreation: Bool { requestedBytes ?? 0 > attemptedBytes + attemptedBytes / 4 }
+
+  /// Requests a file of `bytes`, or no file if `bytes` is 0.
   ///
   /// - Returns: Whether the caller must delete the file.
   mutating func request(bytes: Int) -> Bool {
-    defer { requestedBytes = bytes }
-    guard requestedBytes.map({ ($0 > 0) != (bytes > 0) }) ?? true else { return false }
-    (self.bytes, needsCreation) = (0, bytes > 0)
-    return bytes == 0
+    guard exchange(&requestedBytes, with: bytes) != 0, bytes == 0 else { return false }
+    (self.bytes, attemptedBytes) = (0, 0)
+    return true
   }
 
   /// Returns the task that creates the file, if it is needed and fits in `allowance`. The task does
   /// not sync, because the node recreates the file whenever it starts.
   mutating func nextTask(allowance: Int) -> BackgroundTask? {
-    guard needsCreation, let size = requestedBytes, size <= allowance else { return nil }
-    (bytes, needsCreation) = (size, false)
+    guard needsCreation, let size = requestedBytes, size - bytes <= allowance else { return nil }
+    (bytes, attemptedBytes) = (size, size)
     return BackgroundTask(
       work: .createHeadroom, steps: [.create(Self.fileName, zeros: size), .close(Self.fileName)])
   }
 
   mutating func didFailToCreate() { bytes = 0 }
 
-  /// Allows another attempt to create the file, after disk space was freed.
-  mutating func resume() { needsCreation = bytes == 0 && requestedBytes ?? 0 > 0 }
+  /// Allows another attempt to create the file, after the free space has changed.
+  mutating func resume() { attemptedBytes = bytes }
 }

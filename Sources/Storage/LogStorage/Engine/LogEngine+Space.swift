@@ -120,6 +120,9 @@ extension LogEngine {
     cleaner.delete(temporaryFile: Headroom.fileName)
   }
 
+  /// Allows another attempt to create the headroom, if the last one has failed.
+  package mutating func retryHeadroom() { headroom.resume() }
+
   /// Limits the size of new segments, but not to less than the initial size.
   package mutating func limitSegments(toBytes bytes: Int) { allocator.limit(toBytes: bytes) }
 
