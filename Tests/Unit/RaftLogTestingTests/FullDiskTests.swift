@@ -544,14 +544,35 @@ private struct Deleter: StateMachine, Codable {
       let errors = disk.diskFullErrors
       disk.capacity = nil
       disk.willMutate = { [unowned disk] _ in disk.capacity = disk.capacity ?? disk.usedBytes }
-      cluster.advance(by: .seconds(1))
+      cluster.advance(by: .seconds(2))
       disk.willMutate = nil
       try #require(disk.diskFullErrors > errors)
       #expect(try (1..<original / 2).contains(headroom()))
     }
     disk.capacity = nil
-    cluster.advance(by: .seconds(1))
+    cluster.advance(by: .seconds(2))
     #expect(try headroom() == original)
+  }
+
+  /// No measurement shows the lack of space, and no segment is deleted afterwards.
+  @Test(arguments: ["reserve", "headroom"]) func fileIsCreatedAfterABriefLackOfSpace(name: String)
+    throws
+  {
+    let cluster = try Blobs.cluster(nodes: 1)
+    func size() throws -> Int? { try cluster[diskOf: 1].list().first { $0.name == name }?.size }
+    cluster.advance(by: .seconds(1))
+    let original = try #require(try size())
+    try cluster[diskOf: 1].remove(name)
+    try cluster.restart(1)
+    let disk = cluster[diskOf: 1]
+    disk.willMutate = { [unowned disk] state in
+      disk.capacity = state.entries[name] == nil ? nil : disk.usedBytes
+    }
+    cluster.advance(by: .milliseconds(500))
+    try #require(try size() == nil)
+    (disk.willMutate, disk.capacity) = (nil, nil)
+    cluster.advance(by: .seconds(2))
+    #expect(try size() == original)
   }
 
   @Test func foreignFileInDataDirectoryCountsAsUsedSpace() async throws {

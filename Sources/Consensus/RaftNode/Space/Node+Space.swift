@@ -22,8 +22,8 @@ struct SpaceState {
   fileprivate var wasFull = false
   /// The requested size of the headroom file, which is 0 while it is released.
   var headroomBytes = 0
-  /// The capacity at the last call of `LogEngine.retryHeadroom`.
-  fileprivate var retriedCapacity = 0
+  /// The earliest time of the next `LogEngine.retryReserves`. A user's quota can hide a lack of space.
+  fileprivate var reserveRetryTime = Duration.zero
   /// The snapshot that a leader has last tried to send, until the node has applied its entries. The
   /// files that can yield to it must not return between two attempts.
   fileprivate var incomingSnapshot = (index: LogIndex(0), boundary: LogIndex(0), bytes: 0)
@@ -393,6 +393,10 @@ extension Node {
       budget.report.freeBytes >= budget.report.promisedBytes
     {
       space.headroomBytes = headroom
+      if now >= space.reserveRetryTime {
+        space.reserveRetryTime = now + .seconds(1)
+        state.engine.retryReserves()
+      }
     }
     if usage.capacity != nil { state.engine.setHeadroom(bytes: space.headroomBytes) }
     // Retry a failed write with the smallest segment that holds it. Once space has returned, the
@@ -522,10 +526,6 @@ extension Node {
     // A snapshot that has failed for lack of space may fit now.
     if capacity - budget.report.stepBytes > exchange(&space.measuredCapacity, with: capacity) {
       schedule.allowRetry()
-    }
-    if abs(capacity - space.retriedCapacity) > budget.report.stepBytes {
-      space.retriedCapacity = capacity
-      state.engine.retryHeadroom()
     }
     space.capacity = capacity
     checkSpace()

@@ -41,6 +41,6 @@ struct Headroom {
 
   mutating func didFailToCreate() { bytes = 0 }
 
-  /// Allows another attempt to create the file, after the free space has changed.
+  /// Allows another attempt to create the file, after disk space was freed.
   mutating func resume() { attemptedBytes = bytes }
 }

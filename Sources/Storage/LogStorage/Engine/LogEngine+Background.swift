@@ -177,9 +177,11 @@ extension LogEngine {
     case .createReserve:
       cleaner.delete(temporaryFile: SpaceReserve.fileName)
       reserve.didRunOutOfSpace()
+      lacksSpaceForReserves = true
     case .createHeadroom:
       cleaner.delete(temporaryFile: Headroom.fileName)
       headroom.didFailToCreate()
+      lacksSpaceForReserves = true
     case .seal:
       sealer.didRunOutOfSpace()
     case .writeReplacement(let uid): discardReplacement(uid)

@@ -120,8 +120,12 @@ extension LogEngine {
     cleaner.delete(temporaryFile: Headroom.fileName)
   }
 
-  /// Allows another attempt to create the headroom, if the last one has failed.
-  package mutating func retryHeadroom() { headroom.resume() }
+  /// Allows another attempt to create the reserve and the headroom, if one has run out of space.
+  package mutating func retryReserves() {
+    guard exchange(&lacksSpaceForReserves, with: false) else { return }
+    reserve.resume()
+    headroom.resume()
+  }
 
   /// Limits the size of new segments, but not to less than the initial size.
   package mutating func limitSegments(toBytes bytes: Int) { allocator.limit(toBytes: bytes) }

@@ -64,6 +64,7 @@ package struct LogEngine: ~Copyable {
   var repacker: Repacker
   var reserve: SpaceReserve
   var headroom = Headroom()
+  var lacksSpaceForReserves = false
   var needsSpaceRelease = false
   /// A limit on `diskBytes` that replaces the quota.
   package var diskBytesMax: Int?
