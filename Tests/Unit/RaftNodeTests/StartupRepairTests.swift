@@ -282,6 +282,41 @@ import Testing
     #expect(Diagnosis(evidence).findings.filter { $0.severity >= .corrupt } == [])
   }
 
+  enum VoteFault: CaseIterable { case none, outdated, missing, foreignCopy }
+  enum LogFault: CaseIterable { case corruptEntry, erasedSegment, lostManifests }
+
+  /// A loss record in an old term would let a deposed leader declare the node intact.
+  @Test(arguments: VoteFault.allCases, LogFault.allCases)
+  func damageDoesNotHideALostVote(voteFault: VoteFault, logFault: LogFault) throws {
+    let disk = fixture.disk
+    func write(_ bytes: Bytes, to name: String) throws {
+      try disk.open(name, .update).write(bytes, at: 0)
+    }
+    try receive(terms: [1, 1])
+    let old = try disk.open(VoteFile.names[0], .read).read(Layout.voteFile, at: 0)
+    try receive(terms: [2, 2])
+    idle()
+    switch voteFault {
+    case .none: break
+    case .outdated: for name in VoteFile.names { try write(old, to: name) }
+    case .missing: for name in VoteFile.names { try disk.remove(name) }
+    case .foreignCopy:
+      var vote = try VoteFile(decoding: old.span)
+      vote.incarnation = peers[1].incarnation
+      try write(vote.encoded(), to: VoteFile.names[1])
+    }
+    if logFault == .erasedSegment {
+      try write(Bytes([UInt8](repeating: 0, count: 64 << 10)), to: segment)
+    } else {
+      try flipPayload(page: 2)
+    }
+    for name in ManifestHeader.names where logFault == .lostManifests { try disk.remove(name) }
+    // A manifest shows which of the two copies belongs to the directory.
+    let hasVote = voteFault == .none || voteFault == .foreignCopy && logFault != .lostManifests
+    let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk, depth: .full))
+    #expect(((try? NodeRecovery(diagnosis, in: disk)) != nil) == hasVote)
+  }
+
   @Test func voteFilesExposeRollbackOfAllOtherFiles() throws {
     try receive(terms: [1])
     idle()
@@ -293,6 +328,15 @@ import Testing
     for (name, bytes) in backup { try fixture.disk.open(name, .update).write(bytes, at: 0) }
     try restart()
     #expect(status.last.index == 1 && status.lossRecord != nil)
+  }
+
+  @Test func soleVoterRefusesToStartWithoutItsSnapshotAndWatermark() throws {
+    let sole = try SingleNodeFixture(Self.options)
+    _ = sole.propose([Bytes("entry")])
+    for name in ["snapshot-0-0", WatermarkRecord.fileName] { try sole.disk.remove(name) }
+    let mutations = sole.disk.mutationCount
+    #expect(throws: LogError.self) { try sole.reopen() }
+    #expect(sole.disk.mutationCount == mutations)
   }
 
   @Test func soleVoterContinuesAfterAmbiguousTailButNotAfterProvenLoss() throws {

@@ -186,7 +186,7 @@ package struct NodeRecovery: Sendable {
           deciding: .snapshot(isMissing: true), file: "snapshot-*",
           firstIndex: (snapshot?.info.position.index ?? 0) + 1, lastIndex: state.previousIndex,
           detail: "these entries were compacted, and no valid snapshot covers them"))
-    } else if configuration.members.isEmpty, recordedMemberCount > 0 {
+    } else if configuration.members.isEmpty, recordedMemberCount > 0 || log.vote.isSoleVoter {
       findings.append(
         Finding(
           deciding: .snapshot(isMissing: true), file: SnapshotName(index: 0, term: 0).description,
@@ -207,7 +207,8 @@ package struct NodeRecovery: Sendable {
       ? recordedMemberCount == 1 && (members.count <= 1 || isCountNewer)
       : members.map(\.incarnation) == [log.vote.incarnation]
     // Learners can supply single entries, but after a loss only a leader could help.
-    guard isAlone || log.vote.isSoleVoter && lossRecord != nil,
+    let hasLoss = lossRecord != nil || members.isEmpty && unknownConfigurations.isEmpty
+    guard isAlone || log.vote.isSoleVoter && hasLoss,
       mayBeOutdated || !unreadable.isSubset(of: rebuildable) || incompleteRetainedRange != nil
     else {
       let action =

@@ -84,7 +84,7 @@ package struct MemberLog: Sendable {
       throw LogError(error)
     }
     // A loss record has a higher term if a peer reported that the hard state was rolled back.
-    let knownTerm = max(terms.lastTerm, snapshot.term, vote.lossRecord?.term ?? 0)
+    let knownTerm = max(terms.lastTerm, snapshot.term, vote.lossRecord?.term ?? 0, recordedTerm)
     isVoteLost = evidence.vote == nil || knownTerm > vote.state.term
     guard !isVoteLost || fallbackVote != nil else {
       throw LogError(
@@ -92,6 +92,15 @@ package struct MemberLog: Sendable {
         because:
           "the vote files have term \(vote.state.term), but the node had reached term \(knownTerm)")
     }
+  }
+
+  /// The highest term in the manifest and the watermark, which outlast the entries that they describe.
+  private var recordedTerm: Term {
+    let listed = evidence.manifest?.state.segments.map { $0.end?.term ?? $0.previousTerm } ?? []
+    let watermark = evidence.watermark.record.flatMap {
+      $0.incarnation == vote.incarnation ? $0.last.term : nil
+    }
+    return max(listed.max() ?? 0, watermark ?? 0)
   }
 
   /// Continues without a loss record for an ambiguous tail, as a standalone log does. This is safe
@@ -302,7 +311,7 @@ extension Boot {
   ///
   /// Peers remember the last boot counter and reject a lower one. The vote generation increases
   /// with every boot, so a counter derived from it exceeds all earlier counters.
-  init(afterLosing history: [Boot], vote: VoteFile) {
+  fileprivate init(afterLosing history: [Boot], vote: VoteFile) {
     let derived = 1 << 41 + min(vote.generation, 1 << 40) << 8
     self.init(counter: max(derived, history.last?.counter ?? 0), random: 0)
   }
