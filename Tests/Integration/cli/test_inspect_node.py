@@ -59,7 +59,7 @@ def test_damaged_member_should_be_started(member):
     assert [(f["row"], f["preventsOpen"]) for f in findings] == [("AA", False), ("F", False)]
     assert "peers" in findings[1]["action"]
     assert step == f"next step: {REPAIRS_ITSELF}"
-    assert REPAIRS_ITSELF in walinspect("repair", member.log).stderr
+    assert REPAIRS_ITSELF in walinspect("repair", member.log, status=Exit.USAGE).stderr
     member.log.verify(status=Exit.CORRUPT)
     assert member.log.fingerprint() == before
 
@@ -123,10 +123,10 @@ def test_only_member_is_not_clean_while_it_refuses_to_start(cluster):
     assert shlex.split(step) == ["raftlog", "recover-quorum", "--data", str(node.log)]
     assert run(*shlex.split(step), status=None).status != Exit.USAGE
 
-    repair = walinspect("repair", node.log, "--apply", "--accept-loss", "1-", status=Exit.CORRUPT)
-    assert "still refuses to start" in repair.stderr
-    assert explain(node, opens=False) == ([], step)
-    assert select(node.log.verify("--json", status=Exit.CORRUPT), type="refusal")
+    repair = walinspect("repair", node.log, "--apply", "--accept-loss", "1-", status=Exit.USAGE)
+    assert step in repair.stderr
+    assert explain(node, opens=False) == ([finding], step)
+    node.log.verify(status=Exit.CORRUPT)
     assert "refuses to start" in walinspect("stat", node.log).stdout
     node.start()
     assert node.wait() == Exit.CORRUPT

@@ -6,35 +6,35 @@ from harness.process import Exit, raftlog, walinspect
 from harness.recovery import kill_all, start_as_predicted
 
 
-def test_repair_that_drops_needed_entries_does_not_make_a_node_look_clean(cluster, keys):
-    node = cluster.start(size=1)[1]
-    value = keys.write(3)[1]
-    keys.fill_segment(node)
+def test_repair_leaves_a_node_with_its_readable_records(cluster):
+    node = cluster.start(size=1).leader()
+    for number in range(1, 11):
+        node.call("XADD", "s", f"{number}-0", "field", f"<record {number}>")
+    node.call("RAFT", "SNAPSHOT")
     node.stop()
-    flip_bits(*node.log.find(value))
-    assert not start_as_predicted(node)
-    assert node.wait() == Exit.CORRUPT
+    flip_bits(*node.log.find(b"<record 9>"))
+    before = node.log.fingerprint()
 
-    # No snapshot covers the dropped entries, so the node cannot start even if the repair succeeds.
-    walinspect("repair", node.log, "--keep", "after", "--apply", "--accept-loss", "1-", status=None)
-    assert not start_as_predicted(node)
-    node.log.verify(status=(Exit.CORRUPT, Exit.FILE_MISSING))
+    repair = walinspect("repair", node.log, "--apply", "--accept-loss", "1-", status=Exit.USAGE)
+    assert "next step: start the node" in repair.stderr
+    assert node.log.fingerprint() == before
+    node.start()
+    cluster.wait_until(lambda: node.try_call("XDEL", "s", "9-0"), "the record is deleted")
+    assert len(node.call("XRANGE", "s", "-", "+")) == 9
 
 
-def test_repair_of_an_erased_segment_does_not_let_a_member_forget_its_loss(cluster, keys):
+def test_member_with_an_erased_segment_and_no_watermark_records_its_loss(cluster, keys):
     node = cluster.start().follower()
     value = keys.write(3)[-1]
     kill_all(cluster)
     zero_pages(node.log.find(value)[0], 0)
     (node.log.path / "watermark").unlink()
 
-    walinspect("repair", node.log, "--apply", status=Exit.CORRUPT)
-    walinspect("repair", node.log, "--apply", "--accept-loss", "1-", "--accept-stale")
     node.start()
     assert cluster.wait_until(node.status, f"{node} starts")["intact"] == "no"
 
 
-def test_peers_accept_a_member_whose_outdated_manifests_were_repaired(cluster, keys):
+def test_peers_accept_a_member_with_the_manifests_of_an_earlier_boot(cluster, keys):
     node = cluster.start().follower()
     node.stop()
     manifests = {file: file.read_bytes() for file in node.log.path.glob("MANIFEST-?")}
@@ -46,21 +46,20 @@ def test_peers_accept_a_member_whose_outdated_manifests_were_repaired(cluster, k
     for file, content in manifests.items():
         file.write_bytes(content)
 
-    walinspect("repair", node.log, "--apply", "--accept-loss", "1-", "--accept-stale")
-    node.start()
+    assert start_as_predicted(node)
     keys.verify_recovery(node)
 
 
-def test_repair_fails_on_a_member_whose_snapshots_are_lost(cluster, keys):
-    node = cluster.start("--snapshot-every", "off", "--keep-entries", 1).follower()
-    for _ in range(2):
-        keys.fill_segment(node)
-        node.call("RAFT", "SNAPSHOT")
-    cluster.wait_until(lambda: node.status()["first"] > 1, "the log is compacted")
+def test_only_member_without_snapshot_and_watermark_needs_quorum_recovery(cluster, keys):
+    node = cluster.start(size=1)[1]
+    keys.write(3)
     node.stop()
-    for file in node.log.path.glob("snapshot-*"):
-        file.unlink()
-    walinspect("repair", node.log, "--apply", status=Exit.FILE_MISSING)
+    for name in ("snapshot-0-0", "watermark"):
+        (node.log.path / name).unlink()
+
+    assert "recover-quorum" in walinspect("explain", node.log).stdout
+    assert not start_as_predicted(node)
+    node.log.verify(status=Exit.FILE_MISSING)
 
 
 def test_quorum_recovery_does_not_drop_segments_that_stale_manifests_omit(cluster, keys):

@@ -245,19 +245,16 @@ import Testing
     #expect(code == .unsupported)
   }
 
-  /// An offline repair may discard acknowledged entries, so it leaves a loss record that restricts
-  /// the node's votes.
-  @Test mutating func repairedMemberHasLossRecord() throws {
+  @Test mutating func memberWithoutManifestsRepairsItselfAndIsNotRepairedOffline() throws {
     let (disk, group) = try makeMember()
     try append(to: disk)
     for name in ["MANIFEST-0", "MANIFEST-1"] { try disk.remove(name) }
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(disk))
     #expect(!diagnosis.blockingFindings.isEmpty)
-    let plan = try RepairPlan.make(
-      for: diagnosis, in: disk, accepting: [], acceptsStale: true, keep: .before, using: &random)
-    #expect(plan.isAccepted)
-    var executor = DiskExecutor(directory: disk)
-    try executor.run(plan.steps)
+    #expect(throws: LogError.self) {
+      try RepairPlan.make(
+        for: diagnosis, in: disk, accepting: [], acceptsStale: true, keep: .before, using: &random)
+    }
     let opened = try NodeOpener.open(
       1, disk, group: group, options: options, seed: 5, reporter: .silent)
     let node = opened.start(applied: 0, seed: 6, at: .zero)

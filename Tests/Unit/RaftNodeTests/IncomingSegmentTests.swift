@@ -112,7 +112,7 @@ import Testing
     try expectIntact(through: 10)
   }
 
-  /// The sequence numbers in the two segment headers decrease. An offline repair without a manifest
+  /// The sequence numbers in the two segment headers decrease. An offline tool without a manifest
   /// must ignore them and use the order in which the follower added the segments to its log.
   @Test func adoptedSegmentsAreRecoverableWithoutManifest() throws {
     let first = try makeSegment(1...5, previousTerm: 0, sequence: 40)
@@ -122,11 +122,7 @@ import Testing
     fixture.step(.close)
     for name in ManifestHeader.names { try fixture.disk.remove(name) }
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(fixture.disk, depth: .full))
-    var random = SplitMix64(seed: 1)
-    let plan = try RepairPlan.make(
-      for: diagnosis, in: fixture.disk, accepting: [], acceptsStale: true, keep: .before,
-      using: &random)
-    #expect(plan.losses.allSatisfy { $0.first > 9 })
+    #expect(try RepairPlan.losses(of: diagnosis, in: fixture.disk).allSatisfy { $0.first > 9 })
   }
 
   @Test(arguments: [false, true]) func abandonedTransferLeavesNoFile(restarts: Bool) throws {

@@ -89,18 +89,14 @@ import Testing
     #expect(fixture.corruptionReports.count == reportCount && fixture.halt == nil)
   }
 
-  /// Deletes both manifests and checks that an offline repair can recover all entries from the
+  /// Deletes both manifests and checks that an offline tool can recover all entries from the
   /// segments.
   private func expectRecoverableWithoutManifest() throws {
     fixture.step(.close)
     for name in ManifestHeader.names { try fixture.disk.remove(name) }
     let diagnosis = Diagnosis(try DirectoryEvidence.collect(fixture.disk, depth: .full))
-    var random = SplitMix64(seed: 1)
-    let plan = try RepairPlan.make(
-      for: diagnosis, in: fixture.disk, accepting: [], acceptsStale: true, keep: .before,
-      using: &random)
-    // Without a manifest, the repair cannot rule out that entries after the last one were lost.
-    #expect(plan.losses.allSatisfy { $0.first > 20 })
+    // Without a manifest, entries after the last one may have been lost.
+    #expect(try RepairPlan.losses(of: diagnosis, in: fixture.disk).allSatisfy { $0.first > 20 })
   }
 
   /// The earlier scrub may already have passed the damage that the request is meant to find.

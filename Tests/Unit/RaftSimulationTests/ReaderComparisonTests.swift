@@ -195,7 +195,7 @@ private struct ReplacedLog {
   @Test(arguments: [false, true])
   func everyToolSucceedsOnAnIntactLog(isMember: Bool) throws {
     let log = try ReplacedLog(isMember: isMember)
-    let tools = ["read", "salvage", "dump", "repair"] + (isMember ? ["recover-quorum"] : [])
+    let tools = ["read", "salvage", "dump", isMember ? "recover-quorum" : "repair"]
     let oracle = try ReaderOracle(log.image.state, truth: log.entries)
     #expect(oracle.successes == tools + tools.map { $0 + " after a restart" })
     #expect(throws: SimulationFailure.self) {

@@ -261,7 +261,7 @@ struct RecoveryPlanner {
   /// The loss record for the entries that a cluster member is about to discard, if any.
   private var newLoss: LossRecord? {
     if let member { return member.loss }
-    // An offline repair rewrites an erased header, which may be the only sign of erased frames.
+    // Recovery rewrites an erased header, which may be the only sign of erased frames.
     let active = evidence.segments.last
     let isErased =
       evidence.manifest?.state.isClosed == false && active?.isHeaderErased == true

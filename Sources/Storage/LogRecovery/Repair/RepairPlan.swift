@@ -1,14 +1,13 @@
 import LogFormat
 package import LogIO
 
-/// The steps that repair a damaged log directory, and the entries that the repair loses.
+/// The steps that repair a damaged standalone log, and the entries that the repair loses.
 ///
 /// Invariants:
 /// - A plan has no steps unless the caller has accepted its `losses` and its `stale` entries.
 /// - Files with log data that the repair changes or removes are preserved in `quarantine/`.
 /// - Replacing the manifest commits the repair. A crash before that step leaves the log as it was.
-/// - The repaired log consists of ended segments followed by one active segment. It can be opened,
-///   unless it belongs to a cluster member whose vote is lost.
+/// - The repaired log consists of ended segments followed by one active segment, and can be opened.
 package struct RepairPlan: Sendable {
   /// The entries to keep if the damage is in the middle of the log.
   package enum Keep: String, Sendable, CaseIterable {
@@ -58,12 +57,35 @@ extension RepairPlan {
   ///   - options: The sizes of new files.
   ///   - generator: The source of UIDs and salts.
   /// - Throws: `LogError` if the directory cannot be repaired. The code is `storage` if an I/O
-  ///   error prevented reading data that the repair would discard.
+  ///   error prevented reading data that the repair would discard, and `invalidOptions` for the
+  ///   directory of a node, whose damage is evidence that its own recovery needs.
   package static func make(
     for diagnosis: Diagnosis, in directory: any StorageDirectory,
     accepting: [Loss], acceptsStale: Bool = false, keep: Keep,
     options: RecoveryOptions = RecoveryOptions(),
     using generator: inout some RandomNumberGenerator
+  ) throws(LogError) -> RepairPlan {
+    guard !diagnosis.evidence.belongsToNode else {
+      throw LogError(
+        .invalidOptions,
+        "\(diagnosis.evidence.path) belongs to a cluster node; start the node, which repairs itself"
+      )
+    }
+    return try plan(diagnosis, directory, accepting, acceptsStale, keep, options, &generator)
+  }
+
+  /// Returns the entries outside the first readable range of any log, including that of a node.
+  package static func losses(of diagnosis: Diagnosis, in directory: any StorageDirectory)
+    throws(LogError) -> [Loss]
+  {
+    var generator = SplitMix64(seed: 0)
+    return try plan(diagnosis, directory, [], false, .before, RecoveryOptions(), &generator).losses
+  }
+
+  private static func plan(
+    _ diagnosis: Diagnosis, _ directory: any StorageDirectory, _ accepting: [Loss],
+    _ acceptsStale: Bool, _ keep: Keep, _ options: RecoveryOptions,
+    _ generator: inout some RandomNumberGenerator
   ) throws(LogError) -> RepairPlan {
     let path = diagnosis.evidence.path
     if diagnosis.isUninitialized { throw LogError(.noLog, "\(path) contains no log") }
@@ -129,8 +151,8 @@ extension RepairPlan {
     return [
       "the last saved term and vote are lost, and a repair cannot restore them; no entries are "
         + "affected. If you have an up-to-date copy of \(VoteFile.names[0]) or "
-        + "\(VoteFile.names[1]), restore it first. Otherwise, a standalone log continues with no "
-        + "vote in a term above every known term, and a cluster member refuses to open"
+        + "\(VoteFile.names[1]), restore it first. Otherwise, the log continues with no vote in a "
+        + "term above every known term"
     ]
   }
 

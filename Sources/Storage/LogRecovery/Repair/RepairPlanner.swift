@@ -89,14 +89,6 @@ struct RepairPlanner {
       return .init(first: start, last: start - 1, losses: Loss.merged(kept.losses + [rest]))
     }
     let kept = select(keep)
-    if isMember, firstNeeded < kept.first {
-      // A leader never sends the entries before the start of a follower's log.
-      throw LogError(
-        .corrupt,
-        "\(evidence.path) was not modified: the repair would drop entry \(firstNeeded), which the "
-          + "node needs; start the node so that it repairs itself, or run `raftlog recover-quorum`"
-      )
-    }
     // Include the ambiguous tail that the next recovery will discard. If the manifest is being
     // rebuilt, the chain's losses already include that tail.
     let tail = chain.links.last.map { diagnosis.ambiguousLosses(in: $0.fileName) } ?? []
@@ -121,7 +113,6 @@ struct RepairPlanner {
       RepairPlan.Choice(keep: $0, losses: consent(for: select($0)).losses)
     }
     if Set(choices.map(\.losses)).count > 1 { self.choices = choices }
-    try requireNoSplice(in: kept, doubts)
     explain(chain, kept)
     try build(chain, kept, using: &generator)
     try RecoveryPlan.requireRoundTrip(state, number: lastEditNumber + 1, path: evidence.path)
@@ -136,23 +127,6 @@ struct RepairPlanner {
     return names.sorted(by: >)
       .compactMap { try? SnapshotContent($0.description, in: directory) }
       .first { (try? $0.verify()) != nil }?.header
-  }
-
-  /// Throws if a member would keep both sides of a lost frame, which may create a log that never
-  /// existed. A leader compares only the last entries, so it would never correct the earlier ones
-  /// (Log Matching).
-  private func requireNoSplice(in kept: SegmentChain.Selection, _ doubts: [Doubt]) throws(LogError)
-  {
-    let spliced = doubts.map(\.entries).first { range in
-      guard let last = range.last, kept.first <= last, last <= kept.last else { return false }
-      return !losses.contains { $0.contains(last + 1) }
-    }
-    guard let range = spliced, evidence.belongsToNode else { return }
-    throw LogError(
-      .corrupt,
-      "\(evidence.path) was not modified: \(range) may be stale, and a repair could make this node "
-        + "differ from its peers for good; start the node so that it repairs itself, or run "
-        + "`raftlog recover-quorum`")
   }
 
   /// Throws if a counter would be too close to its limit once the repaired log is opened. Opening
@@ -191,8 +165,8 @@ struct RepairPlanner {
     }
   }
 
-  /// Returns the steps that back up files, create segments, write any loss record, replace the
-  /// manifests and quarantine removed segments, in that order.
+  /// Returns the steps that back up files, create segments, replace the manifests and quarantine
+  /// removed segments, in that order.
   func allSteps() throws(LogError) -> [DiskStep] {
     let quarantine = DirectoryEvidence.FileNames.quarantine
     let backupNames = Set(ManifestHeader.names + filesToBackUp)
@@ -200,7 +174,6 @@ struct RepairPlanner {
     var steps = try RepairPlan.backupSteps(names, beforeEdit: lastEditNumber + 1, in: directory)
     steps += try evidence.quarantineNonRegularCopies(in: directory)
     steps += segmentSteps
-    steps += lossRecordSteps
     steps += evidence.watermark.repairSteps(incarnation: state.incarnation)
     let (image, _) = RecoveryPlan.manifestImage(state, number: lastEditNumber + 1, options)
     steps += RecoveryPlan.replaceManifests(image)
@@ -209,21 +182,6 @@ struct RepairPlanner {
     }
     if !filesToQuarantine.isEmpty { steps += [.syncDirectory(quarantine), .syncDirectory(nil)] }
     return steps
-  }
-
-  /// The steps that write a loss record if a cluster member may lose entries in this repair.
-  ///
-  /// The entries may have counted toward a quorum, so the record must be durable before the new
-  /// manifest is. If the vote is lost, nothing is written and the member still refuses to open.
-  private var lossRecordSteps: [DiskStep] {
-    guard evidence.isClusterMember, rebuildsManifest || !(losses + stale).isEmpty,
-      var vote = evidence.vote
-    else { return [] }
-    vote.generation += 1
-    vote.isClusterMember = true
-    vote.lossRecord = LossRecord(term: vote.state.term, upperBound: nil).merged(
-      with: vote.lossRecord)
-    return RecoveryPlan.replaceVotes(evidence.votes, with: vote)
   }
 
   func fileExists(_ name: String) -> Bool { evidence.files.contains { $0.name == name } }
@@ -249,18 +207,15 @@ struct RepairPlanner {
         "\(evidence.path) contains segments or manifests from \(groups.count) clusters; move the "
           + "files of the other clusters out of the directory")
     }
-    let votes = evidence.votes.compactMap(\.file).filter { $0.group == groups.first }
-    let vote = votes.max { $0.generation < $1.generation }
     if let known = evidence.manifest?.state {
       state = known
     } else if let group = groups.first {
+      let votes = evidence.votes.compactMap(\.file).filter { $0.group == group }
+      let vote = votes.max { $0.generation < $1.generation }
       state = ManifestState(
         group: group, incarnation: vote?.incarnation ?? UID(using: &generator))
     }
-    if evidence.isClusterMember, rebuildsManifest || evidence.manifest == nil, let vote {
-      state.boots = [Boot(afterLosing: state.boots, vote: vote)]
-    }
-    if evidence.hasSnapshot, !evidence.isClusterMember { state.hasSavedSnapshot = true }
+    if evidence.hasSnapshot { state.hasSavedSnapshot = true }
   }
 
   // MARK: Ordering segments

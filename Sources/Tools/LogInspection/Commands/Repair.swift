@@ -4,7 +4,6 @@ import LogIO
 import LogRecovery
 import LogStorage
 import RaftLogToolSupport
-import RaftNode
 
 /// The `walinspect repair` command.
 ///
@@ -13,7 +12,7 @@ import RaftNode
 struct Repair: InspectCommand {
   static let format = "walinspect.repair/1"
   static let configuration = CommandConfiguration(
-    abstract: "Prints a repair plan for a log, and executes it with --apply.",
+    abstract: "Prints a repair plan for a standalone log, and executes it with --apply.",
     discussion: """
       PATH must be a directory. Without --apply, nothing is modified. With --apply, the command \
       locks the directory, saves the affected files in quarantine/, repairs the log and verifies \
@@ -54,7 +53,13 @@ struct Repair: InspectCommand {
       throw CommandFailure(
         .usage, "\(options.path) is a single segment; specify its log directory to repair it")
     }
-    if inspection.isNode { Self.printBetterRemedy(try Assessment(inspection, isDeep: true)) }
+    guard !inspection.isNode else {
+      let step = try Assessment(inspection, isDeep: true).nextStep
+      throw CommandFailure(
+        inspection.isLive ? .locked : .usage,
+        "\(options.path) belongs to a cluster node, and this command repairs only standalone logs; "
+          + "next step: \(step.advice)" + (step.command.map { " (`\($0)`)" } ?? ""))
+    }
     guard apply else {
       if inspection.isLive {
         Output.printDiagnostic(
@@ -97,10 +102,7 @@ struct Repair: InspectCommand {
       for: diagnosis, in: directory, accepting: acceptLoss.map(\.loss), acceptsStale: acceptStale,
       keep: keep,
       using: &generator)
-    let evidence = diagnosis.evidence
-    if plan.isNoOp, !evidence.isLive,
-      let refusal = Self.refusal(of: directory, isNode: evidence.belongsToNode)
-    {
+    if plan.isNoOp, !diagnosis.evidence.isLive, let refusal = Self.refusal(of: directory) {
       throw CommandFailure(
         ExitStatus(refusal: refusal), "this command cannot repair the log: \(refusal)")
     }
@@ -143,15 +145,6 @@ struct Repair: InspectCommand {
   }
 
   // MARK: Output
-
-  /// Tells the operator how to restore a cluster node without this command.
-  private static func printBetterRemedy(_ assessment: Assessment) {
-    guard assessment.status != .clean else { return }
-    let step = assessment.nextStep
-    Output.printDiagnostic(
-      "\(assessment.inspection.path) belongs to a cluster node, which has a better remedy than "
-        + "this repair: \(step.advice)" + (step.command.map { " (`\($0)`)" } ?? ""))
-  }
 
   private func printPlan(_ plan: RepairPlan, to report: Report) throws {
     try report.add("plan") { json in
@@ -257,10 +250,8 @@ struct Repair: InspectCommand {
       }
     }
     if let refusal = assessment.refusal {
-      let outcome =
-        assessment.inspection.isNode
-        ? "the node still refuses to start" : "the log still refuses to open"
-      throw CommandFailure(max(status, ExitStatus(refusal: refusal)), "\(outcome): \(refusal)")
+      throw CommandFailure(
+        max(status, ExitStatus(refusal: refusal)), "the log still refuses to open: \(refusal)")
     }
     if isVoteLost { try report.addText(Self.lostVoteNotice(assessment.inspection.diagnosis)) }
     // The next recovery resolves recoverable findings, and no repair can restore a vote.
@@ -270,14 +261,9 @@ struct Repair: InspectCommand {
       status, "this command cannot repair \(remaining); \(assessment.nextStep.advice)")
   }
 
-  private static func refusal(of directory: any StorageDirectory, isNode: Bool) -> LogError? {
-    var recovery: NodeRecovery?
+  private static func refusal(of directory: any StorageDirectory) -> LogError? {
     do {
-      if isNode {
-        _ = try NodeOpener.dryRun(directory, recovery: &recovery)
-      } else {
-        _ = try StandaloneSnapshots.select(for: LogOpener.dryRun(directory).opened, in: directory)
-      }
+      _ = try StandaloneSnapshots.select(for: LogOpener.dryRun(directory).opened, in: directory)
       return nil
     } catch {
       return error

@@ -12,11 +12,8 @@ extension Inspection {
     // Report no losses for a single segment file, which cannot be repaired on its own, or for a log
     // whose findings recovery can resolve.
     guard !isDetached, !diagnosis.blockingFindings.isEmpty else { return [] }
-    var generator = SystemRandomNumberGenerator()
     // Salvage must work even if no repair can be planned.
-    let plan = try? RepairPlan.make(
-      for: diagnosis, in: directory, accepting: [], keep: .before, using: &generator)
-    var losses = plan?.losses ?? []
+    var losses = (try? RepairPlan.losses(of: diagnosis, in: directory)) ?? []
     if manifest == nil || diagnosis.isManifestUnreadable {
       losses += Self.unreadableSegmentLosses(evidence)
     }

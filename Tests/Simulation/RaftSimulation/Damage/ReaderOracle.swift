@@ -283,7 +283,7 @@ package struct ReaderOracle {
         acceptsStale: hasConsent, keep: keep, options: sizes, using: &random),
       plan.isAccepted, (try? executor.run(plan.steps)) != nil
     else { return nil }
-    if !evidence.belongsToNode, faults.isEmpty, !plan.isNoOp, (try? LogOpener.dryRun(disk)) == nil {
+    if faults.isEmpty, !plan.isNoOp, (try? LogOpener.dryRun(disk)) == nil {
       throw SimulationFailure(description: "the log does not open after a repair")
     }
     return Self.readOffline(disk)
