@@ -382,6 +382,29 @@ import Testing
     #expect(sole.disk.mutationCount == mutations)
   }
 
+  /// The promotion may have been committed, and the promoted node may lead without this one by now.
+  @Test(arguments: [false, true]) func soleVoterDoesNotDiscardADamagedPromotion(promotes: Bool)
+    throws
+  {
+    var learner = peers[0]
+    learner.suffrage = .learner
+    var options = Self.options
+    options.raft.checkQuorum = false
+    let sole = try SingleNodeFixture(options, peers: [learner])
+    while sole.node.roleKind != .leader { sole.fireTimer() }
+    if promotes {
+      let change = MembershipChange.change([.voter(peers[0]), .remove(1)])
+      sole.step(.changeMembers(RequestID(rawValue: 100), change))
+      try #require(sole.node.status.configuration.index == 2)
+    } else {
+      _ = sole.propose([Bytes("entry")])
+    }
+    try sole.flipBit(segment, at: 2 * Layout.page + Layout.frameHeader + Layout.bodyHeader)
+    try sole.reopen()
+    #expect(sole.node.status.last.index == 1)
+    #expect((sole.node.lossRecord != nil) == promotes)
+  }
+
   /// The damage could hide any number of writes, including the addition of other voters.
   @Test(arguments: [Doubt.fileIsShort, .watermarkIsMissing])
   func apparentSoleVoterDoesNotContinueIfInDoubt(doubt: Doubt) throws {

@@ -72,7 +72,10 @@ package struct NodeRecovery: Sendable {
     } catch {
       throw LogError(wrapping: error)
     }
-    if isSoleVoter, incompleteRetainedRange == nil { log.acceptAmbiguousTail() }
+    // Only the vote files show whether the damaged tail has promoted a learner.
+    if isSoleVoter, log.vote.isSoleVoter, incompleteRetainedRange == nil {
+      log.acceptAmbiguousTail()
+    }
     collectFindings()
     refuseIfPeersAreNeeded(directory.path)
   }

@@ -71,7 +71,7 @@ extension Assessment {
         return NextStep(advice + "restore a backup")
       }
       return NextStep(
-        advice + "continue with the remaining data",
+        advice + "continue with the remaining data; a learner may have more of it",
         command: "raftlog recover-quorum --data \(path)")
     }
     let remedy =

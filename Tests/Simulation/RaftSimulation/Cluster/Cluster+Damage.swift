@@ -77,6 +77,9 @@ extension Cluster {
     guard faultsEnabled, member.damage == nil,
       let target = DamageTarget(member.disk.state, applied: applied)
     else { return }
+    let state = member.disk.state
+    let discardsTail =
+      member.wasSoleVoter && (state.votes + state.synced.votes).contains(where: \.isSoleVoter)
     for _ in 0..<3 {
       let changes =
         switch scope {
@@ -85,7 +88,7 @@ extension Cluster {
         case .entries(let indices): target.damage(toEntries: indices, using: &random)
         }
       guard !changes.isEmpty, let damage = target.assess(changes),
-        !(damage.hasAmbiguousTail && member.wasSoleVoter)
+        !(damage.hasAmbiguousTail && discardsTail)
       else { continue }
       // Each replaced node weakens the cluster for the rest of the run.
       if Set(changes.map(\.file)).isSuperset(of: VoteFile.names), random.next() % 4 > 0 { continue }
