@@ -57,6 +57,8 @@ def test_runtime(seeds, scale):
     simulate("runtime", "--seed=589178192")
     # The headroom is created on a nearly full disk, which later fills up again.
     simulate("runtime", "--seed=401127906")
+    # A failed snapshot releases the headroom, and older measurements still show free space.
+    simulate("runtime", "--seed=202010043")
 
 
 def test_runtime_on_small_disks(seed, scale):

@@ -507,8 +507,9 @@ private struct Deleter: StateMachine, Codable {
     #expect(try await cluster.run { try await cluster[1].bounds.firstIndex } == indices[240])
   }
 
-  /// The failure releases the headroom, which is meant for deletions.
-  @Test func failedSnapshotStopsGrowthBeforeTheNextMeasurement() async throws {
+  /// The failure releases the headroom, which is meant for deletions. After 100 ms, most of the recent
+  /// measurements still show free space.
+  @Test(arguments: [0, 100]) func failedSnapshotStopsGrowth(milliseconds: Int) async throws {
     let cluster = try Blobs.cluster(nodes: 1)
     for key in 0..<10 { try cluster.perform(Blobs.set(key)) }
     cluster.advance(by: .milliseconds(1010))
@@ -518,6 +519,7 @@ private struct Deleter: StateMachine, Codable {
     await #expect(throws: ReplicatedLogError.self) {
       try await cluster.run { try await node.takeSnapshot() }
     }
+    cluster.advance(by: .milliseconds(milliseconds))
     let error = #expect(throws: ReplicatedLogError.self) {
       try cluster.perform(Blobs.set(10, bytes: 8))
     }

@@ -74,6 +74,8 @@ extension Node {
     budget.report.isFull || cannotWrite || core.isFullUntilCleanerResumes
   }
   package var cannotWrite: Bool { space.hasWriteFailed || engine.isManifestStalled }
+  /// Whether a failed write has shown that the measurements of the capacity so far are outdated.
+  package var needsNewCapacity: Bool { space.capacity ?? .max < space.measuredCapacity }
   /// Describes the lack of space that keeps this node from catching up, if there is one.
   package var spaceShortage: String? {
     guard isOutOfSpace, snapshotShortage == nil else { return snapshotShortage }

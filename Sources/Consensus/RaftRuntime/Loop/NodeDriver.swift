@@ -238,7 +238,8 @@ final class NodeDriver: NodeContext, @unchecked Sendable {
           + "restore a backup if it was the only one"
         return finish(NodeError(code: .inconsistent, message: message))
       }
-      let recent = capacity.map { earlier.suffix(2) + [$0] } ?? earlier
+      let valid = stage.member?.node.needsNewCapacity == true ? [] : earlier
+      let recent = capacity.map { valid.suffix(2) + [$0] } ?? valid
       if capacity != nil { step(.capacityMeasured(recent.sorted()[recent.count / 2])) }
       host.execute(at: host.now + Self.capacityInterval) { [self] in measureCapacity(after: recent)
       }
