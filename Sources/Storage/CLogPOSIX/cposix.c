@@ -144,10 +144,12 @@ void raftlog_thread_join(raftlog_thread thread) { pthread_join((pthread_t)thread
 
 void raftlog_thread_detach(raftlog_thread thread) { pthread_detach((pthread_t)thread); }
 
+// A file system without a fixed number of inodes reports a total of zero.
+static int lacks_inodes(const struct statvfs *s) { return s->f_files > 0 && s->f_favail < 16; }
+
 int raftlog_lacks_inodes(const char *path) {
   struct statvfs s;
-  // A file system without a fixed number of inodes reports a total of zero.
-  return statvfs(path, &s) == 0 && s.f_files > 0 && s.f_favail < 16;
+  return statvfs(path, &s) == 0 && lacks_inodes(&s);
 }
 
 #ifdef SYS_quotactl_fd
@@ -167,15 +169,16 @@ static uint64_t within_quota(uint64_t bytes, int directory, int type, unsigned i
 #endif
 
 uint64_t raftlog_free_bytes(const char *path, int directory) {
-  if (raftlog_lacks_inodes(path)) return 0;
+  // The descriptor comes first, because the path changes if a parent is moved.
+  struct statvfs s;
+  if (fstatvfs(directory, &s) != 0 && statvfs(path, &s) != 0) return UINT64_MAX;
+  if (lacks_inodes(&s)) return 0;
 #ifdef __APPLE__
   // Darwin's statvfs has 32-bit block counts, which cannot represent 16 TiB of 4 KiB blocks.
-  struct statfs s;
-  if (statfs(path, &s) != 0) return UINT64_MAX;
-  return (uint64_t)s.f_bavail * (uint64_t)s.f_bsize;
+  struct statfs wide;
+  if (fstatfs(directory, &wide) != 0 && statfs(path, &wide) != 0) return UINT64_MAX;
+  return (uint64_t)wide.f_bavail * (uint64_t)wide.f_bsize;
 #else
-  struct statvfs s;
-  if (statvfs(path, &s) != 0) return UINT64_MAX;
   uint64_t bytes = (uint64_t)s.f_bavail * (uint64_t)s.f_frsize;
 #ifdef SYS_quotactl_fd
   // statvfs shows only project quotas. A seccomp filter may kill a process that asks for the others.

@@ -57,6 +57,16 @@ def test_node_logs_recovery_finding(cluster):
     assert len(logged(node, " notice ", "recovery finding", "file=vote-0", "verdict=K")) == 1
 
 
+def test_node_measures_its_disk_after_the_directory_is_moved(cluster):
+    node = cluster.start(size=1).leader()
+    cluster.wait_until(lambda: "space_capacity" in node.status(), "a measurement")
+    moved = node.log.path.rename(node.log.path.with_name("moved"))
+    time.sleep(1)
+    status = node.status()
+    moved.rename(node.log.path)
+    assert "space_capacity" in status
+
+
 def test_first_start_logs_no_finding(cluster):
     member = cluster.start(size=1)[1]
     node = Node(cluster, 2)
