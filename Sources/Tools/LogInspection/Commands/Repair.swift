@@ -54,6 +54,8 @@ struct Repair: InspectCommand {
         .usage, "\(options.path) is a single segment; specify its log directory to repair it")
     }
     guard !inspection.isNode else {
+      let refused = inspection.diagnosis.findings.filter { $0.verdict.severity == .refused }
+      guard refused.isEmpty else { throw LogError(blockedBy: refused, path: options.path) }
       let step = try Assessment(inspection, isDeep: true).nextStep
       throw CommandFailure(
         inspection.isLive ? .locked : .usage,
